@@ -6,7 +6,9 @@ use std::time::Duration;
 use stanchion_mvcc::schema::{ReadRecords as _, Table, WriteRecords as _};
 use stanchion_mvcc::{self as mvcc, CompactionStep};
 
-use crate::engine::Engine;
+use crate::engine::{Engine, Progress};
+use crate::history_size::HistorySize;
+use crate::space::{self, Space};
 use crate::{Error, Result};
 
 /// Key of the record with [`Chores::compacted_size`]. Programs that run only briefly could not compact without it.
@@ -17,8 +19,8 @@ const STEP_PAGES: u64 = 1024;
 /// Bytes of old revisions or free pages, and number of old revisions, that are worth no work.
 const SLACK_BYTES: u64 = 1 << 20;
 const SLACK_REVISIONS: u64 = 64;
-/// Longest wait for a deadline. The clock may jump meanwhile.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest wait for a deadline or for free space. No event announces a jump of the clock or a deleted file.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of compaction and shrinking.
 #[derive(Debug)]
@@ -26,6 +28,8 @@ pub(crate) struct Chores {
     /// Used bytes of the file after the last compaction.
     compacted_size: u64,
     is_shrinking: bool,
+    history: HistorySize,
+    pub(crate) space: Space,
 }
 
 /// Whether most of the first `len` bytes of the file are free.
@@ -35,10 +39,15 @@ fn is_sparse(file: &mvcc::Store, len: u64) -> bool {
 
 impl Chores {
     /// `len` is the length of the file. After an interrupted shrink, it is far above its size in pages.
-    pub(crate) fn recover(file: &mvcc::Store, len: u64) -> Result<Self> {
+    pub(crate) fn recover(file: &mvcc::Store, space: Space, len: u64) -> Result<Self> {
         let record = file.read().record(Table::Meta, COMPACTED_SIZE).map_err(Error::of)?;
         let compacted_size = record.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u64::from_be_bytes);
-        Ok(Self { compacted_size, is_shrinking: is_sparse(file, len) })
+        Ok(Self {
+            compacted_size,
+            is_shrinking: is_sparse(file, len),
+            history: HistorySize::default(),
+            space,
+        })
     }
 
     /// The revision at which a compaction is due. It visits all keys, so it waits until the old revisions, the deleted keys or
@@ -57,70 +66,126 @@ impl Chores {
     }
 
     /// Performs one step. Returns false if there is nothing to do before the next write.
-    fn step(&mut self, engine: &Engine) -> mvcc::Result<bool> {
+    fn step(&mut self, engine: &Engine) -> Result<bool> {
         let file = &engine.file;
+        let free = self.space.free(file)?.unwrap_or(u64::MAX);
         if file.is_compacting() {
-            if let CompactionStep::Finished(_) = file.compaction_step(STEP_ROWS)? {
-                self.compacted_size = file.size_in_use();
-                // The file stops being sparse some steps before its end is truncated.
-                self.is_shrinking |= is_sparse(file, file.size());
-                engine.peak_keys.store(file.indexed_key_count() as u64, Relaxed);
-                let mut txn = file.write();
-                txn.put_record(
-                    Table::Meta,
-                    COMPACTED_SIZE,
-                    self.compacted_size.to_be_bytes().to_vec().into(),
-                );
-                drop(txn.end());
-                file.commit()?;
-            }
-            return Ok(true);
+            return self.compaction_step(engine, free).map(|()| true).map_err(Error::of);
         }
         if let Some(revision) = self.compaction_due(engine) {
-            return file.compact(revision).map(|()| true);
+            return file.compact(revision).map(|()| true).map_err(Error::of);
         }
+        Ok(self.limit_step(engine, free).map_err(Error::of)? || self.shrink_step(file)?)
+    }
+
+    /// Continues a compaction. The rows that it copies take only a part of the `free` bytes.
+    fn compaction_step(&mut self, engine: &Engine, free: u64) -> mvcc::Result<()> {
+        let file = &engine.file;
+        if let CompactionStep::Finished(_) = file.compaction_step_within(STEP_ROWS, free / 16)? {
+            self.compacted_size = file.size_in_use();
+            // The file stops being sparse some steps before its end is truncated.
+            self.is_shrinking |= is_sparse(file, file.size());
+            engine.peak_keys.store(file.indexed_key_count() as u64, Relaxed);
+            let mut txn = file.write();
+            txn.put_record(Table::Meta, COMPACTED_SIZE, self.compacted_size.to_be_bytes().to_vec().into());
+            drop(txn.end());
+            file.commit()?;
+        }
+        Ok(())
+    }
+
+    /// Works on a history that may be larger than its limit, or than the `free` bytes. Returns false if it is not.
+    fn limit_step(&mut self, engine: &Engine, free: u64) -> mvcc::Result<bool> {
+        let (file, limit) = (&engine.file, engine.options.history_bytes);
+        // A compaction visits all keys, so it must free a part of the file.
+        let tolerated = limit.min(free).max(file.size_in_use() / 16).max(SLACK_BYTES);
+        if file.size_in_use() <= tolerated {
+            return Ok(false);
+        }
+        if !self.history.measure(&file.read(), engine.durable(), STEP_ROWS)? {
+            return Ok(true);
+        }
+        let bytes = self.history.bytes;
+        Ok(bytes > tolerated && self.compact_to(file, limit.min(bytes.midpoint(free)) / 2)?)
+    }
+
+    /// Begins a compaction that leaves at most `bytes` of the measured history. Returns false if there is none.
+    fn compact_to(&self, file: &mvcc::Store, bytes: u64) -> mvcc::Result<bool> {
+        self.history
+            .revision_within(bytes)
+            .map_or(Ok(false), |revision| file.compact(revision).map(|()| true))
+    }
+
+    fn shrink_step(&mut self, file: &mvcc::Store) -> Result<bool> {
         if !self.is_shrinking {
             return Ok(false);
         }
-        let step = file.shrink_step(STEP_PAGES)?;
+        let step = file.shrink_step(STEP_PAGES).map_err(Error::of)?;
+        self.space.truncated(step.file_size);
         self.is_shrinking = !step.done;
+        if step.done {
+            self.space.allocate(file, 0)?;
+        }
         Ok(!step.done && !step.waits_for_readers)
+    }
+
+    /// Removes history for a write of `bytes` on a full disk. Returns false if the history is too small to help.
+    pub(crate) fn make_room(&mut self, engine: &Engine, bytes: u64) -> Result<bool> {
+        let file = &engine.file;
+        if !file.is_compacting() {
+            while !self.history.measure(&file.read(), engine.durable(), STEP_ROWS).map_err(Error::of)? {}
+            // If the disk reports enough space, the write has met a quota.
+            let lacking =
+                self.space.free(file)?.and_then(|free| space::needed(file, bytes).checked_sub(free));
+            let lacking = lacking.map_or(bytes, |lacking| lacking.min(bytes));
+            let Some(spare) = self.history.bytes.checked_sub(lacking.max(space::STEP_BYTES)) else {
+                return Ok(false);
+            };
+            self.compact_to(file, spare / 2).map_err(Error::of)?;
+        }
+        while file.is_compacting() {
+            self.compaction_step(engine, space::reserve(file)).map_err(Error::of)?;
+        }
+        Ok(true)
     }
 }
 
 impl Engine {
     /// Does all work that is due. Returns the time since 1970 at which the next key expires.
     pub(crate) fn maintain(&self) -> Result<Option<Duration>> {
-        self.check_writable()?;
-        let mut chores = self.chores.lock();
-        self.change_file(|| {
-            loop {
-                // Keys also expire between the steps of a long compaction.
-                let next = self.expire()?;
-                if !chores.step(self).map_err(Error::of)? {
-                    return Ok(next);
-                }
+        loop {
+            // Keys also expire between the steps of a long compaction.
+            let next = self.expire()?;
+            if !self.change_file(|chores| chores.step(self)).inspect_err(|_| self.announce(|_| {}))? {
+                return Ok(next);
             }
-        })
+        }
     }
 
-    /// The body of the store's thread. It ends after a failure, or when the store is closed and no work is due.
+    /// The body of the store's thread. It ends after a final failure, or when the store is closed and no work is due.
     pub(crate) fn run_chores(&self) {
+        if self.stop_on_failure(|| self.maintain_until_closed()).is_err() {
+            self.announce(|_| {});
+        }
+    }
+
+    fn maintain_until_closed(&self) -> Result<()> {
         loop {
             let is_last = {
                 let mut progress = self.progress.lock();
                 progress.has_news = false;
                 progress.is_closed
             };
-            // Later writes return the error.
-            let (Ok(next), false) = (self.maintain(), is_last) else { return };
-            let wait = next.map(|time| time.saturating_sub(self.options.now()).min(CLOCK_INTERVAL));
-            let mut progress = self.progress.lock();
-            match wait {
-                _ if progress.has_news || progress.is_closed => {}
-                Some(wait) => _ = self.changed.wait_for(&mut progress, wait),
-                None => self.changed.wait(&mut progress),
-            }
+            let (wait, is_full) = match self.maintain() {
+                _ if is_last => return Ok(()),
+                Ok(next) => {
+                    (next.map(|time| time.saturating_sub(self.options.now()).min(POLL_INTERVAL)), false)
+                }
+                Err(error) if error.is_no_space() => (Some(POLL_INTERVAL), true),
+                Err(error) => return Err(error),
+            };
+            let is_idle = |progress: &mut Progress| !progress.is_closed && (is_full || !progress.has_news);
+            self.changed.wait_while_for(&mut self.progress.lock(), is_idle, wait.unwrap_or(Duration::MAX));
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
-use std::sync::Arc;
 
 use stanchion_disk::{Disk, File, LockKind, OpenOptions};
 use stanchion_mvcc::ReadTxn;
@@ -11,10 +10,7 @@ use crate::{Error, Result};
 
 /// Implements [`Store::copy_to`](crate::Store::copy_to).
 pub(crate) fn copy(disk: &dyn Disk, view: &ReadTxn, path: &Path) -> Result<()> {
-    let failed = |error: io::Error| {
-        let text = format!("cannot copy the store to {}: {error}", path.display());
-        Error::Io(Arc::new(io::Error::new(error.kind(), text)))
-    };
+    let failed = |error| Error::io(format!("cannot copy the store to {}", path.display()), error);
     let check_absent =
         || match disk.exists(path).map_err(failed)? || disk.is_link_or_mount(path).map_err(failed)? {
             true => Err(failed(io::Error::new(

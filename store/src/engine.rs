@@ -1,25 +1,25 @@
 //! The state that all handles of a store share: the file, the writer's lock, and the durable revision.
 //!
-//! A transaction first ends in memory, where the next one can build on it. Its thread then waits until a commit has reached its
-//! revision. One of the waiting threads makes that commit for all.
-//!
-//! Locks are acquired in the order `chores`, `writer`, `deadlines`, those of `mvcc`, `progress`.
+//! Locks are acquired in the order `chores`, `writer`, `newest`, `progress`. Tasks are woken while none is held.
 
-use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Acquire};
+use std::task::Waker;
 use std::time::Duration;
+use std::{fmt, mem};
 
-use parking_lot::{Condvar, Mutex, MutexGuard, ReentrantMutex, ReentrantMutexGuard};
+use parking_lot::{Condvar, Mutex, ReentrantMutex, ReentrantMutexGuard};
 use stanchion_bolt as bolt;
 use stanchion_disk::{Disk, OpenOptions};
 use stanchion_mvcc::schema::{ReadRecords as _, Table, WriteRecords as _};
-use stanchion_mvcc::{self as mvcc, DamageHandler, KeyRange, StoreSettings, WriteTxn};
+use stanchion_mvcc::{self as mvcc, DamageHandler, KeyRange, ROW_OVERHEAD, StoreOptions, StoreSettings};
 
 use crate::chores::Chores;
-use crate::deadlines::Deadlines;
+use crate::commit::{Newest, Ticket};
+use crate::deadlines::Schedule;
+use crate::space::{self, Space};
 use crate::{Error, Options, Result, Snapshot};
 
 /// Key and value of the record that marks the file of a store.
@@ -33,14 +33,16 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Engine {
     pub(crate) file: mvcc::Store,
     pub(crate) options: Options,
+    /// Held during each change of the file.
     pub(crate) chores: Mutex<Chores>,
     /// The highest number of keys since the last compaction, including the deleted ones that it has kept.
     pub(crate) peak_keys: AtomicU64,
     /// Held by a transaction. The caller's code runs meanwhile, so a second call of that thread must be refused. This type
     /// knows its holder; no thread locks it twice.
-    writer: ReentrantMutex<()>,
-    /// Locked only by the holder of `writer`.
-    pub(crate) deadlines: Mutex<Deadlines>,
+    pub(crate) writer: ReentrantMutex<()>,
+    pub(crate) newest: Mutex<Newest>,
+    /// The newest revision that survives a power cut. It changes only while `progress` is locked.
+    pub(crate) durable: AtomicI64,
     pub(crate) progress: Mutex<Progress>,
     /// Signals each change of `progress`.
     pub(crate) changed: Condvar,
@@ -55,23 +57,28 @@ impl fmt::Debug for Engine {
 /// The state for which writers, watchers and the thread wait.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// The newest revision that survives a power cut.
-    pub(crate) durable: i64,
-    is_committing: bool,
+    /// The deadlines at the durable revision.
+    pub(crate) schedule: Schedule,
+    pub(crate) is_committing: bool,
     /// The first error that has left the file in an unknown state.
     pub(crate) failure: Option<Error>,
     /// Whether the store has changed since the thread has last looked for work.
     pub(crate) has_news: bool,
+    /// Whether no further write can come.
     pub(crate) is_closed: bool,
+    /// The tasks that wait for a change, by the IDs of their [listeners](crate::listener::Listener).
+    pub(crate) wakers: HashMap<u64, Waker>,
+    pub(crate) listeners: u64,
 }
 
 impl Engine {
-    /// Opens or creates the file, and deletes the keys that have expired meanwhile. On a full disk, an existing store opens
-    /// without that, and refuses writes.
+    /// Opens or creates the file, and deletes the keys that have expired meanwhile if it can be written and has space.
     pub(crate) fn open(path: &Path, options: Options) -> Result<Self> {
         check_owner(&options.disk, path)?;
+        let read_only = options.is_read_only;
         // The call that finds damage returns it, so the handler has nothing to do.
-        let settings = StoreSettings::default().with_checksums(DamageHandler::new(|_| {}));
+        let settings = StoreSettings::from(StoreOptions { read_only, ..StoreOptions::default() })
+            .with_checksums(DamageHandler::new(|_| {}));
         let (file, found) =
             mvcc::Store::open_with(options.disk.clone(), path, &settings).map_err(Error::of)?;
         let is_new = match file.read().record(Table::Meta, MARK.0).map_err(Error::of)? {
@@ -79,50 +86,53 @@ impl Engine {
             None if found.revision == 1 && found.applied.index == 0 => true,
             _ => return Err(Error::Foreign { path: path.to_owned() }),
         };
-        // The caller may have created the directories, or put a copy in place, without a sync.
-        let synced = options.disk.sync_ancestors(path);
-        synced
-            .map_err(|error| Error::io(format!("cannot sync the folders of {}: {error}", path.display())))?;
-        if is_new {
+        let failed = |action| move |error| Error::io(format!("cannot {action} {}", path.display()), error);
+        if !read_only {
+            // The caller may have created the directories, or put a copy in place, without a sync.
+            options.disk.sync_ancestors(path).map_err(failed("sync the folders of"))?;
+        }
+        if is_new && !read_only {
             let mut txn = file.write();
             txn.put_record(Table::Meta, MARK.0, MARK.1.into());
             drop(txn.end());
             file.commit().map_err(Error::of)?;
-        } else {
-            // A killed process may not have synced its last commit, which reads must not show earlier.
-            let synced = options.disk.open(path, OpenOptions::write()).and_then(|file| file.sync_data());
-            synced.map_err(|error| Error::io(format!("cannot sync {}: {error}", path.display())))?;
         }
 
-        let mut deadlines = Deadlines::default();
-        found.lease_keys.iter().for_each(|leased| deadlines.set(&leased.key, leased.lease));
-        let metadata = options.disk.metadata(path);
-        let len =
-            metadata.map_err(|error| Error::io(format!("cannot look up {}: {error}", path.display())))?.len;
+        let mut newest = Newest::default();
+        found.lease_keys.iter().for_each(|leased| newest.deadlines.set(&leased.key, leased.lease));
+        let schedule = newest.deadlines.schedule.clone();
+        let access = if read_only { OpenOptions::read() } else { OpenOptions::write() };
+        let handle = options.disk.open(path, access).map_err(failed("open"))?;
+        let len = handle.len().map_err(failed("look up"))?;
         let engine = Self {
-            chores: Mutex::new(Chores::recover(&file, len)?),
+            chores: Mutex::new(Chores::recover(&file, Space::new(handle, &file), len)?),
             peak_keys: AtomicU64::new(file.indexed_key_count() as u64),
             file,
             options,
             writer: ReentrantMutex::new(()),
-            deadlines: Mutex::new(deadlines),
-            progress: Mutex::new(Progress { durable: found.revision, ..Progress::default() }),
+            newest: Mutex::new(newest),
+            durable: AtomicI64::new(found.revision),
+            progress: Mutex::new(Progress { schedule, is_closed: read_only, ..Progress::default() }),
             changed: Condvar::new(),
         };
         match engine.expire() {
-            Err(error) if !error.is_no_space() => Err(error),
+            Err(error) if !read_only && !error.is_no_space() => Err(error),
             _ => Ok(engine),
         }
     }
 
     pub(crate) fn durable(&self) -> i64 {
-        self.progress.lock().durable
+        self.durable.load(Acquire)
     }
 
+    /// The durable revision, without the keys that have expired.
     pub(crate) fn snapshot(&self) -> Snapshot {
-        // In this order, the revision is not below a compaction that the view knows.
-        let view = self.file.read();
-        Snapshot { revision: self.durable().min(view.revision()), view }
+        // No compaction passes the durable revision, and the lock keeps that unchanged.
+        let progress = self.progress.lock();
+        let (view, revision) = (self.file.read(), self.durable());
+        let schedule = progress.schedule.next().map(|_| progress.schedule.clone());
+        drop(progress);
+        Snapshot { view, revision, expiry: schedule.map(|schedule| (schedule, self.options.now())) }
     }
 
     /// Whether this thread has a transaction open.
@@ -132,6 +142,9 @@ impl Engine {
 
     /// Fails if this thread cannot write.
     pub(crate) fn check_writable(&self) -> Result<()> {
+        if self.options.is_read_only {
+            return Err(Error::ReadOnly { path: self.file.path().to_owned() });
+        }
         if self.is_writing_here() {
             return Err(Error::TransactionOpen);
         }
@@ -142,16 +155,20 @@ impl Engine {
     pub(crate) fn lock_writer(&self) -> Result<ReentrantMutexGuard<'_, ()>> {
         self.check_writable()?;
         let writer = self.writer.lock();
-        let mut deadlines = self.deadlines.lock();
+        let mut newest = self.newest.lock();
         let now = self.options.now();
-        while deadlines.iter().next().is_some_and(|(time, _)| time <= now) {
-            let mut txn = self.file.write();
-            for (_, key) in deadlines.iter().take_while(|(time, _)| *time <= now).take(EXPIRED_MAX) {
+        while newest.deadlines.schedule.expired(now).next().is_some() {
+            // On a full disk, each revision and its compaction must fit into the reserve.
+            let (mut txn, mut room) = (self.file.write(), space::reserve(&self.file) / 4);
+            for key in newest.deadlines.schedule.expired(now).take(EXPIRED_MAX) {
                 txn.delete_range(KeyRange::single(key), false).map_err(Error::of)?;
+                let Some(left) = room.checked_sub((key.len() + ROW_OVERHEAD) as u64) else { break };
+                room = left;
             }
-            end(txn, &mut deadlines);
+            newest.end(txn);
             // The caller may drop its transaction. The thread then commits the deletions.
-            self.announce(|progress| progress.has_news = true);
+            self.progress.lock().has_news = true;
+            self.changed.notify_all();
         }
         Ok(writer)
     }
@@ -159,54 +176,29 @@ impl Engine {
     /// Deletes the expired keys durably. Returns the time since 1970 at which the next key expires.
     pub(crate) fn expire(&self) -> Result<Option<Duration>> {
         let writer = self.lock_writer()?;
-        let next = self.deadlines.lock().iter().next().map(|(time, _)| time);
-        drop(writer);
-        self.make_durable(self.file.revision())?;
-        Ok(next)
+        let newest = self.newest.lock();
+        let (next, ticket) = (newest.deadlines.schedule.next(), newest.ticket(self.file.revision()));
+        drop((newest, writer));
+        self.make_durable(&ticket).map(|_| next)
     }
 
-    /// Waits until `revision` is durable. Makes the commit, unless another thread does.
-    pub(crate) fn make_durable(&self, revision: i64) -> Result<()> {
-        let mut progress = self.progress.lock();
-        while progress.durable < revision {
-            if let Some(failure) = &progress.failure {
-                return Err(failure.clone());
-            }
-            if progress.is_committing {
-                self.changed.wait(&mut progress);
-                continue;
-            }
-            progress.is_committing = true;
-            let reached = MutexGuard::unlocked(&mut progress, || {
-                let reached = self.file.revision();
-                self.peak_keys.fetch_max(self.file.key_count(), Relaxed);
-                self.change_file(|| self.file.commit().map_err(Error::of)).map(|_| reached)
-            });
-            (progress.is_committing, progress.has_news) = (false, true);
-            self.changed.notify_all();
-            progress.durable = reached?;
-        }
-        Ok(())
+    /// Whether a transaction that has read the revision `read` could have another result now.
+    pub(crate) fn is_outdated(&self, read: &Ticket, progress: &Progress) -> bool {
+        self.durable() > read.revision || read.check().is_err() || progress.failure.is_some()
     }
 
-    /// Waits until another thread has made `revision` durable, or the store has failed.
-    pub(crate) fn wait_for(&self, revision: i64) {
-        let is_early = |progress: &mut Progress| progress.durable < revision && progress.failure.is_none();
-        self.changed.wait_while(&mut self.progress.lock(), is_early);
+    pub(crate) fn close(&self) {
+        self.announce(|progress| progress.is_closed = true);
     }
 
-    /// Runs work on the file. Its error or panic stops all writes, and wakes the threads that wait for them.
-    pub(crate) fn change_file<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let panicked = |_| Err(Error::io(format!("a write to {} has panicked", self.file.path().display())));
-        let result = catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(panicked);
-        result.inspect_err(|error| {
-            self.announce(|progress| _ = progress.failure.get_or_insert_with(|| error.clone()))
-        })
-    }
-
+    /// Changes `progress`, and wakes all waiting threads and tasks.
     pub(crate) fn announce(&self, change: impl FnOnce(&mut Progress)) {
-        change(&mut self.progress.lock());
+        let mut progress = self.progress.lock();
+        change(&mut progress);
+        let wakers = mem::take(&mut progress.wakers);
+        drop(progress);
         self.changed.notify_all();
+        wakers.into_values().for_each(Waker::wake);
     }
 }
 
@@ -239,11 +231,4 @@ fn check_owner(disk: &Arc<dyn Disk>, path: &Path) -> Result<()> {
         }
         Ok(false) | Err(_) => Ok(()),
     }
-}
-
-/// Ends a transaction in memory, and returns its revision.
-pub(crate) fn end(txn: WriteTxn<'_>, deadlines: &mut Deadlines) -> i64 {
-    let written = txn.end();
-    written.events.iter().for_each(|event| deadlines.set(&event.key, event.lease));
-    written.revision
 }

@@ -40,6 +40,11 @@ impl Entry {
         })
     }
 
+    /// Whether the key has expired. Calls `now` for the time since 1970 only if the key has a TTL.
+    pub(crate) fn has_expired(&self, now: impl FnOnce() -> Duration) -> bool {
+        self.expires.is_some_and(|time| time <= UNIX_EPOCH + now())
+    }
+
     /// Decodes the result of a lookup.
     pub(crate) fn found(row: mvcc::Result<Option<Bytes>>) -> Result<Option<Self>> {
         row.map_err(Error::of)?.as_ref().map(Self::decode).transpose()

@@ -1,6 +1,6 @@
 //! The error type of the crate.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::iter::successors;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub enum Error {
     },
     /// The revision is older than the history.
     #[error(
-        "revision {requested} is compacted: the history begins at {oldest}; `Options::history` keeps more"
+        "revision {requested} is compacted: the history begins at {oldest}; its limits are `Options::history`, `Options::history_bytes` and the free space"
     )]
     Compacted {
         /// The revision to read, or the one after which changes are missing.
@@ -49,7 +49,7 @@ pub enum Error {
     /// The call would wait for a transaction that the calling thread has open.
     #[error("this thread has a transaction open; use it, or commit or drop it first")]
     TransactionOpen,
-    /// The store has been dropped, and the watcher has returned all its events.
+    /// The store has been dropped or is read-only, and the watcher has returned all its events.
     #[error("the store is closed")]
     Closed,
     /// Another store has the file open, in this process or another one.
@@ -67,27 +67,49 @@ pub enum Error {
         path: PathBuf,
     },
     /// The contents of the file are invalid, or the disk cannot read them.
-    #[error("{0}")]
+    #[error(transparent)]
     Damaged(Cause),
-    /// An operation on a file has failed. The changes of a failed commit may or may not exist after the next start.
-    #[error("{0}")]
+    /// An operation on a file has failed; [`io_kind`](Self::io_kind) tells how. A write that has found no space had no effect,
+    /// and later ones can succeed. Any other failed write, and any failed sync, [stops](Self::Stopped) the store. The changes of
+    /// that commit may or may not exist after the next start.
+    #[error(transparent)]
     Io(Cause),
     /// The store refuses writes after this earlier error. They had no effect.
     #[error("the store refuses writes after an earlier failure ({0}); open it again")]
-    Stopped(Box<Error>),
+    Stopped(#[source] Box<Error>),
+    /// The store was opened [read-only](crate::Options::read_only).
+    #[error("{path} is open for reading only; open it without `Options::read_only` to write")]
+    ReadOnly {
+        /// The file.
+        path: PathBuf,
+    },
+}
+
+/// An error of the operating system with the action that has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{action}: {source}")]
+struct Failed {
+    action: String,
+    source: io::Error,
 }
 
 impl Error {
-    pub(crate) fn io(text: String) -> Self {
-        Self::Io(Arc::new(std::io::Error::other(text)))
+    /// The kind of the [`io::Error`] that has caused this error, such as [`ErrorKind::StorageFull`]. That error itself is among the
+    /// [sources](std::error::Error::source).
+    #[must_use]
+    pub fn io_kind(&self) -> Option<ErrorKind> {
+        let mut sources = successors(std::error::Error::source(self), |error| error.source());
+        sources.find_map(|error| error.downcast_ref().map(io::Error::kind))
     }
 
-    /// Whether the disk or the quota is full.
+    pub(crate) fn io(action: String, source: io::Error) -> Self {
+        Self::Io(Arc::new(io::Error::new(source.kind(), Failed { action, source })))
+    }
+
+    /// Whether the disk or the quota is full, or the file has its maximum size.
     pub(crate) fn is_no_space(&self) -> bool {
-        let Self::Io(cause) = self else { return false };
-        successors(cause.source(), |error| error.source())
-            .filter_map(|error| error.downcast_ref::<std::io::Error>())
-            .any(|error| matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded))
+        use ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+        matches!((self, self.io_kind()), (Self::Io(_), Some(StorageFull | QuotaExceeded | FileTooLarge)))
     }
 
     /// Converts an error of the engine. This is no `From`, which would make the engine part of the interface.

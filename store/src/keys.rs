@@ -1,16 +1,19 @@
 //! Selections of keys.
 
-use std::ops;
+use std::ops::{self, Bound};
 
 use stanchion_mvcc::{KeyRange, Prefix, RangeEnd};
 
-/// A set of adjacent keys in bytewise order: one key, a prefix, or a range. Ranges like `"a".."m"` and `..` convert to it.
+/// A set of adjacent keys in bytewise order: one key, a prefix, or a range. Ranges like `"a".."m"` and `..` convert to it, and
+/// so does any pair of [`Bound`]s.
 ///
 /// ```
+/// use std::ops::Bound::{Excluded, Unbounded};
 /// use stanchion_store::Keys;
 ///
 /// assert!(Keys::prefix("fruit/").contains("fruit/apple"));
 /// assert!(Keys::from("a"..="m").contains("m") && !Keys::one("m").contains("melon"));
+/// assert!(!Keys::from((Excluded("m"), Unbounded)).contains("m"));
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys {
@@ -53,6 +56,22 @@ impl Keys {
             Some(end) => RangeEnd::Before(end.max(&self.start)),
         };
         KeyRange { start: &self.start, end }
+    }
+}
+
+impl<K: AsRef<[u8]>> From<(Bound<K>, Bound<K>)> for Keys {
+    fn from((start, end): (Bound<K>, Bound<K>)) -> Self {
+        let start = match start {
+            Bound::Included(key) => key.as_ref().to_vec(),
+            Bound::Excluded(key) => successor(key.as_ref()),
+            Bound::Unbounded => Vec::new(),
+        };
+        let end = match end {
+            Bound::Included(key) => Some(successor(key.as_ref())),
+            Bound::Excluded(key) => Some(key.as_ref().to_vec()),
+            Bound::Unbounded => None,
+        };
+        Self { start, end }
     }
 }
 

@@ -2,11 +2,13 @@
 //!
 //! # Modules
 //!
-//! - `store`, `options`: the handle, its opening and its thread
-//! - `engine`: the state that all handles share; group commit
+//! - `store`, `options`: the handle, its opening and its threads
+//! - `engine`: the state that all handles share
+//! - `commit`, `space`: group commit, and the reserve for a full disk
+//! - `awaited`, `listener`: writes of async tasks, and their wakers
 //! - `transaction`, `deadlines`: writes, and the times at which keys expire
 //! - `snapshot`, `watcher`: reads of states and of changes
-//! - `chores`: compaction and shrinking
+//! - `chores`, `history_size`: compaction, its limits, and shrinking
 //! - `copy`: copies of the file
 //! - `keys`, `entry`, `error`: arguments and results
 //!
@@ -18,18 +20,24 @@
 //! # Invariants
 //!
 //! - Nothing above the durable revision is shown outside a transaction, and no compaction passes it.
-//! - The deadlines in memory are those of the newest revision. They change only while the writer's lock is held.
+//! - The writer has the deadlines of the newest revision, and readers have those of the durable one.
+//! - A rollback holds the writer's lock, so no transaction builds on a lost revision afterwards.
 #![forbid(unsafe_code)]
 
+mod awaited;
 mod chores;
+mod commit;
 mod copy;
 mod deadlines;
 mod engine;
 mod entry;
 mod error;
+mod history_size;
 mod keys;
+mod listener;
 mod options;
 mod snapshot;
+mod space;
 mod store;
 mod transaction;
 mod watcher;

@@ -24,23 +24,47 @@ use stanchion_disk::{Disk, RealDisk};
 #[must_use]
 pub struct Options {
     pub(crate) history: u64,
+    pub(crate) history_bytes: u64,
     pub(crate) disk: Arc<dyn Disk>,
     clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
     pub(crate) has_thread: bool,
+    pub(crate) is_read_only: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { history: 10_000, disk: Arc::new(RealDisk), clock: Arc::new(SystemTime::now), has_thread: true }
+        Self {
+            history: 10_000,
+            history_bytes: u64::MAX,
+            disk: Arc::new(RealDisk),
+            clock: Arc::new(SystemTime::now),
+            has_thread: true,
+            is_read_only: false,
+        }
     }
 }
 
 impl Options {
     /// Sets the number of past revisions that stay readable; 10,000 by default, and `u64::MAX` keeps all. A watcher may lag by
     /// as many, and one commit of concurrent writers makes it lag by their number. The file keeps the values of these revisions,
-    /// also deleted ones, so choose fewer if large values change often.
+    /// also deleted ones. It keeps fewer revisions if these values exceed [`history_bytes`](Self::history_bytes) or the free space.
     pub fn history(self, revisions: u64) -> Self {
         Self { history: revisions, ..self }
+    }
+
+    /// Limits the replaced and deleted entries in the history to this many bytes; by default, only the free space limits them.
+    /// Above the limit, the store's thread removes the oldest revisions until half of it is left. It tolerates at least 1 MiB, or
+    /// a sixteenth of the used part of the file.
+    ///
+    /// Watchers read the history, so leave room for several of the largest transactions.
+    pub fn history_bytes(self, bytes: u64) -> Self {
+        Self { history_bytes: bytes, ..self }
+    }
+
+    /// Opens an existing store only for reading. This changes no byte, starts no thread, and works on read-only media. Expired
+    /// keys stay in the file, and reads omit them. Several such stores can have a file open, but none together with a writer.
+    pub fn read_only(self) -> Self {
+        Self { is_read_only: true, has_thread: false, ..self }
     }
 
     /// Sets the file system.
@@ -53,7 +77,8 @@ impl Options {
         Self { clock: Arc::new(clock), ..self }
     }
 
-    /// Starts no thread. The caller then runs [`Store::maintain`](crate::Store::maintain) regularly.
+    /// Starts no thread. The caller then runs [`Store::maintain`](crate::Store::maintain) regularly, and awaited writes block
+    /// their task's thread.
     pub fn without_thread(self) -> Self {
         Self { has_thread: false, ..self }
     }
@@ -66,11 +91,13 @@ impl Options {
 
 impl fmt::Debug for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { history, disk, has_thread, .. } = self;
+        let Self { history, history_bytes, disk, has_thread, is_read_only, .. } = self;
         f.debug_struct("Options")
             .field("history", history)
+            .field("history_bytes", history_bytes)
             .field("disk", disk)
             .field("has_thread", has_thread)
+            .field("is_read_only", is_read_only)
             .finish_non_exhaustive()
     }
 }

@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::iter::FusedIterator;
+use std::time::Duration;
 
 use stanchion_mvcc::{RangeOptions, ReadTxn, SortOrder};
 
+use crate::deadlines::Schedule;
 use crate::keys::successor;
 use crate::{Entry, Error, Keys, Result};
 
@@ -20,6 +22,8 @@ const PAGE_ENTRIES: usize = 16_384;
 pub struct Snapshot {
     pub(crate) view: ReadTxn,
     pub(crate) revision: i64,
+    /// The deadlines at that revision, and the time since 1970 up to which they hide their keys.
+    pub(crate) expiry: Option<(Schedule, Duration)>,
 }
 
 impl fmt::Debug for Snapshot {
@@ -29,7 +33,8 @@ impl fmt::Debug for Snapshot {
 }
 
 impl Snapshot {
-    /// The revision. [`Store::watch_after`](crate::Store::watch_after) continues from it without a gap.
+    /// The revision. [`Store::watch_after`](crate::Store::watch_after) continues from it without a gap. It also reports the
+    /// deletions of expired keys that this snapshot omits already.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision.cast_unsigned()
@@ -40,7 +45,11 @@ impl Snapshot {
     /// # Errors
     /// [`Error::Damaged`].
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Entry>> {
-        Entry::found(self.view.get(key.as_ref(), self.revision))
+        Ok(Entry::found(self.view.get(key.as_ref(), self.revision))?.filter(|entry| self.shows(entry)))
+    }
+
+    fn shows(&self, entry: &Entry) -> bool {
+        self.expiry.as_ref().is_none_or(|(_, now)| !entry.has_expired(|| *now))
     }
 
     /// Iterates over the entries of `keys` in order.
@@ -54,7 +63,10 @@ impl Snapshot {
     /// # Errors
     /// [`Error::Damaged`].
     pub fn count(&self, keys: impl Into<Keys>) -> Result<usize> {
-        Ok(self.view.count(keys.into().range(), self.revision).map_err(Error::of)? as usize)
+        let keys = keys.into();
+        let stored = self.view.count(keys.range(), self.revision).map_err(Error::of)? as usize;
+        let expired = self.expiry.iter().flat_map(|(schedule, now)| schedule.expired(*now));
+        Ok(stored - expired.filter(|key| keys.contains(key)).count())
     }
 
     /// Reads the first entries of a range, up to [`PAGE_BYTES`]. Also returns whether more follow.
@@ -99,6 +111,15 @@ impl fmt::Debug for Range {
 }
 
 impl Range {
+    fn pop_shown(&mut self, sort_order: SortOrder) -> Result<Option<Entry>> {
+        loop {
+            match self.pop(sort_order)? {
+                Some(entry) if !self.snapshot.shows(&entry) => {}
+                entry => return Ok(entry),
+            }
+        }
+    }
+
     fn pop(&mut self, sort_order: SortOrder) -> Result<Option<Entry>> {
         let is_backward = sort_order == SortOrder::Descend;
         let (near, far) =
@@ -133,13 +154,13 @@ impl Iterator for Range {
     type Item = Result<Entry>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.pop(SortOrder::None).transpose()
+        self.pop_shown(SortOrder::None).transpose()
     }
 }
 
 impl DoubleEndedIterator for Range {
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.pop(SortOrder::Descend).transpose()
+        self.pop_shown(SortOrder::Descend).transpose()
     }
 }
 

@@ -1,12 +1,16 @@
-//! The handle of a store, and the lifetime of its thread.
+//! The handle of a store, and the lifetime of its threads.
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::task::Poll;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crate::engine::Engine;
+use parking_lot::Mutex;
+
+use crate::awaited::{self, Job};
+use crate::engine::{Engine, Progress};
+use crate::transaction::always_ready;
 use crate::watcher::Cursor;
 use crate::{Entry, Error, History, Keys, Options, Range, Result, Snapshot, Transaction, Watcher, copy};
 
@@ -17,19 +21,43 @@ use crate::{Entry, Error, History, Keys, Options, Range, Result, Snapshot, Trans
 #[derive(Clone, Debug)]
 pub struct Store(Arc<Owner>);
 
-/// Closes the store when it is dropped. Watchers and the thread hold only the engine.
+/// Closes the store when it is dropped. Watchers and the threads hold only the engine.
 #[derive(Debug)]
 struct Owner {
     engine: Arc<Engine>,
-    thread: Option<JoinHandle<()>>,
+    chores: Option<JoinHandle<()>>,
+    /// The queue and the thread for awaited writes. The first one starts them.
+    awaited: Mutex<Option<(mpsc::Sender<Job>, JoinHandle<()>)>>,
 }
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.engine.announce(|progress| progress.is_closed = true);
-        // The panic hook has reported a panic of the thread.
-        drop(self.thread.take().map(JoinHandle::join));
+        let (engine, chores) = (&self.engine, self.chores.take());
+        match self.awaited.get_mut().take().map(|(_, thread)| thread) {
+            // That thread closes the store after its last job.
+            Some(writer) if is_current(&writer) => return,
+            Some(writer) => drop(writer.join()),
+            None => {}
+        }
+        engine.close();
+        // The panic hook has reported a panic of a thread.
+        drop(chores.filter(|chores| !is_current(chores)).map(JoinHandle::join));
     }
+}
+
+fn spawn(
+    name: &str,
+    engine: &Arc<Engine>,
+    body: impl FnOnce(&Engine) + Send + 'static,
+) -> Result<JoinHandle<()>> {
+    let engine = engine.clone();
+    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || body(&engine));
+    thread.map_err(|error| Error::io(format!("cannot start the thread {name}"), error))
+}
+
+/// Whether this is the calling thread. A thread of the store can drop the last handle with a job or a task.
+fn is_current(thread: &JoinHandle<()>) -> bool {
+    thread.thread().id() == thread::current().id()
 }
 
 impl Store {
@@ -38,8 +66,6 @@ impl Store {
     /// The store reads the file through a memory map. No other program may write or truncate the file while it is open. That
     /// would be undefined behaviour, or end the process with `SIGBUS`. The file lock keeps out other stores, but not programs like
     /// `cp`. Do not use a network file system.
-    ///
-    /// If the disk is too full to delete the expired keys, the store opens with them, and refuses writes.
     ///
     /// # Errors
     /// [`Error::Locked`] after a second, [`Error::Foreign`], [`Error::Damaged`], [`Error::Io`].
@@ -53,21 +79,41 @@ impl Store {
     /// Those of `open`.
     pub fn open_with(path: impl AsRef<Path>, options: Options) -> Result<Self> {
         let engine = Arc::new(Engine::open(path.as_ref(), options)?);
-        let spawn = || {
-            let engine = engine.clone();
-            thread::Builder::new().name("store-chores".to_owned()).spawn(move || engine.run_chores())
-        };
-        let thread = engine.options.has_thread.then(spawn).transpose();
-        let thread =
-            thread.map_err(|error| Error::io(format!("cannot start the thread of the store: {error}")))?;
-        Ok(Self(Arc::new(Owner { engine, thread })))
+        let chores = engine
+            .options
+            .has_thread
+            .then(|| spawn("store-chores", &engine, Engine::run_chores))
+            .transpose()?;
+        Ok(Self(Arc::new(Owner { engine, chores, awaited: Mutex::default() })))
     }
 
-    fn engine(&self) -> &Arc<Engine> {
+    pub(crate) fn engine(&self) -> &Arc<Engine> {
         &self.0.engine
     }
 
-    /// Returns the entry of a key. An expired key exists until its deletion is durable.
+    /// Passes a job to the thread for awaited writes. A store without threads runs it at once.
+    pub(crate) fn submit(&self, job: Job) -> Result<()> {
+        let engine = self.engine();
+        engine.check_writable()?;
+        if !engine.options.has_thread {
+            job(engine)(engine);
+            return Ok(());
+        }
+        let mut awaited = self.0.awaited.lock();
+        let (queue, _) = match &mut *awaited {
+            Some(started) => started,
+            None => {
+                let (queue, jobs) = mpsc::channel();
+                awaited.insert((
+                    queue,
+                    spawn("store-writer", engine, move |engine| awaited::run(engine, &jobs))?,
+                ))
+            }
+        };
+        queue.send(job).map_err(|_| Error::Closed)
+    }
+
+    /// Returns the entry of a key, unless it has expired.
     ///
     /// # Errors
     /// [`Error::Damaged`].
@@ -75,7 +121,7 @@ impl Store {
         // A snapshot would make the writer copy parts of the index. It is needed only if a compaction comes between.
         match Entry::found(self.engine().file.get(key.as_ref(), self.engine().durable())) {
             Err(Error::Compacted { .. }) => self.snapshot().get(key),
-            found => found,
+            found => Ok(found?.filter(|entry| !entry.has_expired(|| self.engine().options.now()))),
         }
     }
 
@@ -104,6 +150,14 @@ impl Store {
         txn.commit()
     }
 
+    /// Lets an existing key expire after `ttl`, or never for `None`, and keeps its value. Returns whether the key exists.
+    ///
+    /// # Errors
+    /// Those of [`begin`](Self::begin), [`Transaction::set_ttl`] and [`Transaction::commit`].
+    pub fn set_ttl(&self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) -> Result<bool> {
+        self.update(|txn| txn.set_ttl(key, ttl))
+    }
+
     /// Deletes a key durably. Returns whether it existed.
     ///
     /// # Errors
@@ -117,7 +171,7 @@ impl Store {
     /// Starts a transaction. Waits while another thread has one open.
     ///
     /// # Errors
-    /// [`Error::TransactionOpen`], [`Error::Stopped`].
+    /// [`Error::TransactionOpen`], [`Error::Stopped`], [`Error::ReadOnly`].
     pub fn begin(&self) -> Result<Transaction<'_>> {
         Transaction::begin(self.engine())
     }
@@ -131,14 +185,7 @@ impl Store {
         &self,
         work: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut txn = self.begin()?;
-        let result = work(&mut txn);
-        if result.is_ok() {
-            txn.commit()?;
-        } else {
-            txn.discard()?;
-        }
-        result
+        self.update_when(always_ready(work))
     }
 
     /// Runs `work` like [`update`](Self::update), until it is ready. If it is pending, the store discards its changes, and runs it
@@ -165,22 +212,15 @@ impl Store {
         &self,
         mut work: impl FnMut(&mut Transaction<'_>) -> Result<Poll<T>, E>,
     ) -> Result<T, E> {
+        let engine = self.engine();
         loop {
-            let mut txn = self.begin()?;
-            match work(&mut txn) {
-                Ok(Poll::Ready(result)) => {
-                    txn.commit()?;
-                    return Ok(result);
-                }
-                Err(error) => {
-                    txn.discard()?;
-                    return Err(error);
-                }
-                Ok(Poll::Pending) => {}
+            let (result, ticket) = Transaction::run(engine, &mut work)?;
+            if let Poll::Ready(result) = result {
+                engine.make_durable(&ticket)?;
+                return result;
             }
-            let next = txn.revision();
-            drop(txn);
-            self.engine().wait_for(next.cast_signed());
+            let is_current = |progress: &mut Progress| !engine.is_outdated(&ticket, progress);
+            engine.changed.wait_while(&mut engine.progress.lock(), is_current);
         }
     }
 
@@ -196,19 +236,19 @@ impl Store {
         self.engine().file.compact_revision().max(1).cast_unsigned()
     }
 
-    /// The current contents. This copies nothing.
+    /// The current contents, without the keys that have expired by now. This copies nothing.
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         self.engine().snapshot()
     }
 
-    /// The contents at a past revision.
+    /// The contents at a past revision. They include each expired key that a later revision deletes.
     ///
     /// # Errors
     /// [`Error::Compacted`], [`Error::Future`].
     pub fn snapshot_at(&self, revision: u64) -> Result<Snapshot> {
         let snapshot = self.snapshot();
-        Ok(Snapshot { revision: snapshot.readable(revision)?, ..snapshot })
+        Ok(Snapshot { revision: snapshot.readable(revision)?, expiry: None, ..snapshot })
     }
 
     /// Iterates over the changes of `keys` after `revision`, up to now.
@@ -223,7 +263,7 @@ impl Store {
 
     /// Watches the changes of `keys` from now on.
     pub fn watch(&self, keys: impl Into<Keys>) -> Watcher {
-        Watcher::new(self.engine().clone(), Cursor::after(keys.into(), self.revision()))
+        Watcher::new(self.engine(), Cursor::after(keys.into(), self.revision()))
     }
 
     /// Watches the changes of `keys` after `revision`: first the past ones, and then those that follow.
@@ -232,7 +272,7 @@ impl Store {
     /// [`Error::Compacted`], [`Error::Future`].
     pub fn watch_after(&self, keys: impl Into<Keys>, revision: u64) -> Result<Watcher> {
         self.snapshot().readable(revision)?;
-        Ok(Watcher::new(self.engine().clone(), Cursor::after(keys.into(), revision)))
+        Ok(Watcher::new(self.engine(), Cursor::after(keys.into(), revision)))
     }
 
     /// Writes a checked copy of the store with its history to a new file, while reads and writes continue. The copy contains all

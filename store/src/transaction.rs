@@ -1,13 +1,15 @@
 //! Transactions: reads and writes that take effect together.
 
 use std::fmt;
+use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::ReentrantMutexGuard;
-use stanchion_mvcc::{KeyRange, Put, RangeOptions, WriteTxn};
+use stanchion_mvcc::{KeyRange, Put, RangeOptions, SortOrder, WriteTxn};
 
+use crate::commit::Ticket;
 use crate::deadlines::deadline;
-use crate::engine::{self, Engine};
+use crate::engine::Engine;
 use crate::{Entry, Error, Keys, Result};
 
 /// Reads and writes that take effect together with [`commit`](Self::commit). Dropping it discards its changes.
@@ -67,9 +69,21 @@ impl<'s> Transaction<'s> {
     /// # Errors
     /// [`Error::Damaged`].
     pub fn range(&mut self, keys: impl Into<Keys>, limit: usize) -> Result<Vec<Entry>> {
+        self.sorted(&keys.into(), limit, SortOrder::None)
+    }
+
+    /// Returns the last `limit` entries of `keys` like [`range`](Self::range), from the highest key down.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`].
+    pub fn range_rev(&mut self, keys: impl Into<Keys>, limit: usize) -> Result<Vec<Entry>> {
+        self.sorted(&keys.into(), limit, SortOrder::Descend)
+    }
+
+    fn sorted(&mut self, keys: &Keys, limit: usize, sort_order: SortOrder) -> Result<Vec<Entry>> {
         // For the engine, a limit of 0 means none.
-        let options = RangeOptions { limit, count_only: limit == 0, ..RangeOptions::default() };
-        Entry::decode_all(&self.txn.range(keys.into().range(), &options).map_err(Error::of)?.rows)
+        let options = RangeOptions { limit, sort_order, count_only: limit == 0, ..RangeOptions::default() };
+        Entry::decode_all(&self.txn.range(keys.range(), &options).map_err(Error::of)?.rows)
     }
 
     /// Counts the existing ones of `keys`, without visiting them.
@@ -99,8 +113,26 @@ impl<'s> Transaction<'s> {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<()> {
-        let lease = Some(deadline(self.engine.options.now().saturating_add(ttl)));
+        let lease = Some(self.deadline(ttl));
         self.txn.put(Put { lease, ..Put::new(key.as_ref(), value.as_ref()) }).map(drop).map_err(Error::of)
+    }
+
+    /// Lets an existing key expire `ttl` after this call, or never for `None`. Returns whether the key exists. For the history
+    /// and for watchers, this is a put of the same value.
+    ///
+    /// # Errors
+    /// [`Error::Damaged`].
+    pub fn set_ttl(&mut self, key: impl AsRef<[u8]>, ttl: impl Into<Option<Duration>>) -> Result<bool> {
+        let (key, lease) = (key.as_ref(), Some(ttl.into().map_or(0, |ttl| self.deadline(ttl))));
+        let exists = self.txn.meta(key).is_some();
+        if exists {
+            self.txn.put(Put { key, value: None, lease, prev_kv: false }).map_err(Error::of)?;
+        }
+        Ok(exists)
+    }
+
+    fn deadline(&self, ttl: Duration) -> i64 {
+        deadline(self.engine.options.now().saturating_add(ttl))
     }
 
     /// Deletes a key. Returns whether it existed.
@@ -130,20 +162,37 @@ impl<'s> Transaction<'s> {
     /// # Errors
     /// [`Error::Io`] or [`Error::Damaged`]. After the next start, the store has all of the changes or none.
     pub fn commit(self) -> Result<u64> {
-        let Self { engine, txn, writer, failure, .. } = self;
-        if let Some(failure) = failure {
-            return Err(failure);
-        }
-        let revision = engine::end(txn, &mut engine.deadlines.lock());
-        drop(writer);
-        engine.make_durable(revision)?;
-        Ok(revision.cast_unsigned())
+        self.engine.make_durable(&self.end(true)?)
     }
 
-    /// Discards the changes, and waits until the state that the transaction has read is durable.
-    pub(crate) fn discard(self) -> Result<()> {
-        let (engine, read) = (self.engine, self.revision - 1);
-        drop(self);
-        engine.make_durable(read.cast_signed())
+    /// Applies or discards the changes in memory. Returns the revision that must be durable before a result is used.
+    pub(crate) fn end(self, keeps_changes: bool) -> Result<Ticket> {
+        let Self { engine, txn, writer, revision, failure } = self;
+        let ticket = match failure {
+            None if keeps_changes => Ok(engine.newest.lock().end(txn)),
+            Some(failure) if keeps_changes => Err(failure),
+            _ => Ok(engine.newest.lock().ticket(revision.cast_signed() - 1)),
+        };
+        drop(writer);
+        ticket
     }
+
+    /// Runs `work` in a transaction, and [ends](Self::end) it. The changes stay if `work` is ready without an error.
+    pub(crate) fn run<T, E>(
+        engine: &'s Engine,
+        work: impl FnOnce(&mut Self) -> Result<Poll<T>, E>,
+    ) -> Result<(Poll<Result<T, E>>, Ticket)> {
+        let mut txn = Self::begin(engine)?;
+        let result = work(&mut txn).map_or_else(|error| Poll::Ready(Err(error)), |poll| poll.map(Ok));
+        let ticket = txn.end(matches!(result, Poll::Ready(Ok(_))))?;
+        Ok((result, ticket))
+    }
+}
+
+/// Adapts work that is always ready to the calls that repeat pending work.
+pub(crate) fn always_ready<T, E>(
+    work: impl FnOnce(&mut Transaction<'_>) -> Result<T, E>,
+) -> impl FnMut(&mut Transaction<'_>) -> Result<Poll<T>, E> {
+    let mut work = Some(work);
+    move |txn| work.take().expect("ready work is not repeated")(txn).map(Poll::Ready)
 }

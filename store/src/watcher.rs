@@ -4,11 +4,14 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::future::poll_fn;
 use std::iter::FusedIterator;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use crate::engine::Engine;
+use crate::listener::Listener;
 use crate::{Error, Event, Keys, Result, Snapshot};
 
 /// Maximum number of revisions with events that are read at once.
@@ -74,14 +77,14 @@ impl FusedIterator for History {}
 #[derive(Debug)]
 #[must_use = "a watcher does nothing unless it is read"]
 pub struct Watcher {
-    engine: Arc<Engine>,
+    listener: Listener,
     cursor: Cursor,
     has_ended: bool,
 }
 
 impl Watcher {
-    pub(crate) fn new(engine: Arc<Engine>, cursor: Cursor) -> Self {
-        Self { engine, cursor, has_ended: false }
+    pub(crate) fn new(engine: &Arc<Engine>, cursor: Cursor) -> Self {
+        Self { listener: Listener::new(engine), cursor, has_ended: false }
     }
 
     /// Waits for the next event.
@@ -96,6 +99,27 @@ impl Watcher {
                 return Ok(event);
             }
         }
+    }
+
+    /// Awaits the next event, with any runtime and without a thread. Dropping the future loses no event.
+    ///
+    /// # Errors
+    /// Those of [`recv`](Self::recv).
+    pub async fn recv_async(&mut self) -> Result<Event> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    /// Polls for the next event, for example in a `Stream`. The errors are those of [`recv`](Self::recv).
+    pub fn poll_recv(&mut self, cx: &mut Context<'_>) -> Poll<Result<Event>> {
+        if let Some(event) = self.try_recv()? {
+            return Poll::Ready(Ok(event));
+        }
+        let Self { listener, cursor, .. } = self;
+        let has_news = || listener.engine.durable().cast_unsigned() > cursor.read;
+        ready!(listener.poll(cx, |progress| has_news() || progress.is_closed || progress.failure.is_some()));
+        // A loop would keep other tasks waiting while other keys change.
+        cx.waker().wake_by_ref();
+        Poll::Pending
     }
 
     /// Returns the next event if there is one, without waiting.
@@ -114,23 +138,24 @@ impl Watcher {
         if let Some(event) = self.cursor.events.pop_front() {
             return Ok(Some(event));
         }
+        let engine = &self.listener.engine;
         let deadline = Instant::now().checked_add(timeout);
         loop {
-            if let Some(event) = self.cursor.next(&self.engine.snapshot())? {
+            if let Some(event) = self.cursor.next(&engine.snapshot())? {
                 return Ok(Some(event));
             }
             let is_late = deadline.is_some_and(|deadline| Instant::now() >= deadline);
-            let mut progress = self.engine.progress.lock();
-            if progress.durable.cast_unsigned() <= self.cursor.read {
+            let mut progress = engine.progress.lock();
+            if engine.durable().cast_unsigned() <= self.cursor.read {
                 if let Some(failure) = &progress.failure {
                     return Err(Error::Stopped(failure.clone().into()));
                 }
                 match deadline {
                     _ if progress.is_closed => return Err(Error::Closed),
-                    Some(deadline) if !is_late => _ = self.engine.changed.wait_until(&mut progress, deadline),
+                    Some(deadline) if !is_late => _ = engine.changed.wait_until(&mut progress, deadline),
                     Some(_) => {}
-                    None if self.engine.is_writing_here() => return Err(Error::TransactionOpen),
-                    None => self.engine.changed.wait(&mut progress),
+                    None if engine.is_writing_here() => return Err(Error::TransactionOpen),
+                    None => engine.changed.wait(&mut progress),
                 }
             }
             if is_late {

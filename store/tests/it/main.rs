@@ -1,7 +1,9 @@
-//! Integration tests of the store: a model with power cuts, single rules, and threads.
+//! Integration tests of the store: a model with power cuts, single rules, full disks, threads and tasks.
 
+mod awaited;
 mod model;
 mod rules;
+mod space;
 mod threads;
 
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Compares the store with a list of all its states, for calls in any order and a power cut at each write.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::time::{Duration, UNIX_EPOCH};
 
 use proptest::prelude::*;
@@ -30,6 +31,9 @@ impl Selection {
             (..b).into(),
             (..=b).into(),
             (..).into(),
+            (Excluded(a), Included(b)).into(),
+            (Excluded(a), Unbounded).into(),
+            (Included(a), Excluded(b)).into(),
         ][usize::from(form)]
         .clone()
     }
@@ -45,6 +49,9 @@ impl Selection {
             key < b,
             key <= b,
             true,
+            a < key && key <= b,
+            a < key,
+            a <= key && key < b,
         ][usize::from(form)]
     }
 }
@@ -52,6 +59,7 @@ impl Selection {
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Put { key: &'static str, len: usize, ttl: Option<u64> },
+    SetTtl(&'static str, Option<u64>),
     Delete(&'static str),
     DeleteRange(Selection),
 }
@@ -77,13 +85,14 @@ enum Step {
 }
 
 fn selection() -> impl Strategy<Value = Selection> {
-    (0..8_u8, select(&KEYS[..]), select(&KEYS[..])).prop_map(|(form, a, b)| Selection(form, a, b))
+    (0..11_u8, select(&KEYS[..]), select(&KEYS[..])).prop_map(|(form, a, b)| Selection(form, a, b))
 }
 
 fn step(churn: u32) -> impl Strategy<Value = Step> {
     let len = select(vec![0, 1, 10, 5000]);
     let change = prop_oneof![
         8 => (select(&KEYS[..]), len, prop::option::of(0..5_u64)).prop_map(|(key, len, ttl)| Change::Put { key, len, ttl }),
+        2 => (select(&KEYS[..]), prop::option::of(0..5_u64)).prop_map(|(key, ttl)| Change::SetTtl(key, ttl)),
         1 => select(&KEYS[..]).prop_map(Change::Delete),
         1 => selection().prop_map(Change::DeleteRange),
     ];
@@ -105,7 +114,9 @@ fn pair(entry: Entry) -> (String, (Vec<u8>, Option<u64>)) {
 }
 
 fn contents(snapshot: &Snapshot) -> State {
-    snapshot.range(..).map(|entry| pair(entry.unwrap())).collect()
+    let state: State = snapshot.range(..).map(|entry| pair(entry.unwrap())).collect();
+    assert_eq!(snapshot.count(..).unwrap(), state.len());
+    state
 }
 
 struct Model {
@@ -124,6 +135,13 @@ impl Model {
 
     fn last(&self) -> State {
         self.states[self.states.len() - 1].clone()
+    }
+
+    /// The durable state without its expired keys.
+    fn present(&self) -> State {
+        let mut state = self.states[self.durable as usize].clone();
+        state.retain(|_, (_, deadline)| deadline.is_none_or(|time| time > self.now));
+        state
     }
 
     fn confirm(&mut self) {
@@ -161,6 +179,12 @@ impl Model {
                 assert_eq!(txn.get(key).unwrap().map(|entry| pair(entry).1).as_ref(), state.get(key));
                 !key.is_empty()
             }
+            Change::SetTtl(key, ttl) => {
+                let exists =
+                    state.get_mut(key).map(|pair| pair.1 = ttl.map(|ttl| (self.now + ttl).max(1))).is_some();
+                assert_eq!(txn.set_ttl(key, ttl.map(Duration::from_millis)).unwrap(), exists);
+                exists
+            }
             Change::Delete(key) => {
                 let existed = state.remove(key).is_some();
                 assert_eq!(txn.delete(key).unwrap(), existed);
@@ -169,6 +193,8 @@ impl Model {
             Change::DeleteRange(keys) => {
                 let removed: Vec<_> = state.extract_if(.., |key, _| keys.contains(key)).collect();
                 for limit in [0, 2, usize::MAX] {
+                    let last = txn.range_rev(keys.keys(), limit).unwrap();
+                    assert!(last.into_iter().map(pair).eq(removed.iter().rev().take(limit).cloned()));
                     assert!(
                         txn.range(keys.keys(), limit)
                             .unwrap()
@@ -195,7 +221,7 @@ impl Model {
             matches!(store.put("k", "v"), Err(Error::TransactionOpen))
                 && matches!(store.maintain(), Err(Error::TransactionOpen))
         );
-        assert_eq!(contents(&store.snapshot()), self.states[self.durable as usize]);
+        assert_eq!(contents(&store.snapshot()), self.present());
         if commit {
             self.states.extend((effects > 0).then_some(state));
             assert_eq!(txn.commit()?, self.states.len() as u64 - 1);
@@ -265,16 +291,11 @@ impl Model {
                 Step::Read { keys, back, ends } => {
                     self.read(&store, *keys, (self.durable + 1).saturating_sub(*back), *ends)
                 }
-                Step::Hold => held.push(store.snapshot()),
+                Step::Hold => held.push((store.snapshot(), self.present())),
             }
             assert_eq!(store.revision(), self.durable);
-            assert_eq!(
-                store.get("a").unwrap().map(|entry| pair(entry).1).as_ref(),
-                self.states[self.durable as usize].get("a")
-            );
-            assert!(
-                held.iter().all(|snapshot| contents(snapshot) == self.states[snapshot.revision() as usize])
-            );
+            assert_eq!(store.get("a").unwrap().map(|entry| pair(entry).1).as_ref(), self.present().get("a"));
+            assert!(held.iter().all(|(snapshot, state)| contents(snapshot) == *state));
             if matches!(step, Step::Restart) {
                 held.clear();
                 drop(store);

@@ -1,5 +1,7 @@
 //! One test for each rule about files, failures and sizes.
 
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
@@ -80,7 +82,8 @@ fn many_keys_expire_while_the_store_is_closed() {
     drop(store);
     for (millis, left) in [(1, 12_000), (2, 1), (3, 0)] {
         clock.set(millis);
-        assert_eq!(Store::open_with("db", clock.options(&disk)).unwrap().snapshot().count(..).unwrap(), left);
+        let store = Store::open_with("db", clock.options(&disk)).unwrap();
+        assert_eq!(store.snapshot_at(store.revision()).unwrap().count(..).unwrap(), left);
     }
 }
 
@@ -189,19 +192,19 @@ fn a_watcher_that_lags_behind_the_history_gets_an_error() {
 }
 
 #[test]
-fn a_failed_write_is_invisible_and_stops_further_ones() {
+fn a_failed_sync_is_invisible_and_stops_further_ones() {
     let disk = SimDisk::new(1);
     let store = open(&disk, 10).unwrap();
     let mut watcher = store.watch(..);
     store.put("k", "old").unwrap();
-    disk.set_faults(Faults { space_bytes: Some(disk.used_bytes()), ..Faults::default() });
+    disk.set_faults(Faults { sync_error: 1.0, ..Faults::default() });
     assert!(matches!(store.put("k", vec![7; 1 << 20]), Err(Error::Io(_))));
+    disk.set_faults(Faults::default());
     assert!(matches!(store.put("k", "small"), Err(Error::Stopped(_))));
     assert_eq!(store.get("k").unwrap().unwrap().value, "old");
     assert_eq!(watcher.recv().unwrap().revision(), 2);
     assert!(matches!(watcher.recv(), Err(Error::Stopped(_))));
     drop((store, watcher));
-    disk.set_faults(Faults::default());
     assert_eq!(open(&disk, 10).unwrap().put("k", "new").unwrap(), 3);
 }
 
@@ -270,24 +273,6 @@ fn bolt_files_of_other_programs_stay_unchanged() {
         assert!(matches!(open(&disk, 10), Err(Error::Foreign { .. })), "{name}");
         assert_eq!(disk.changes(), changes);
     }
-}
-
-#[test]
-fn a_store_with_expired_keys_opens_on_a_full_disk() {
-    let (disk, clock) = (SimDisk::new(1), Clock::default());
-    let store = Store::open_with("db", clock.options(&disk)).unwrap();
-    let mut txn = store.begin().unwrap();
-    (0..5000_u32).for_each(|n| txn.put_with_ttl(n.to_be_bytes(), "", Duration::from_millis(1)).unwrap());
-    txn.put("lasting", "value").and_then(|_| txn.commit()).unwrap();
-    drop(store);
-    clock.set(2);
-    disk.set_faults(Faults { space_bytes: Some(disk.used_bytes()), ..Faults::default() });
-    let store = Store::open_with("db", clock.options(&disk)).unwrap();
-    assert_eq!(store.get("lasting").unwrap().unwrap().value, "value");
-    assert!(matches!(store.put("k", "v"), Err(Error::Stopped(_))));
-    drop(store);
-    disk.set_faults(Faults::default());
-    assert_eq!(Store::open_with("db", clock.options(&disk)).unwrap().snapshot().count(..).unwrap(), 1);
 }
 
 #[test]
@@ -400,8 +385,68 @@ fn the_state_that_a_failed_update_has_read_is_durable() {
     // Like the change of a concurrent writer, an expiry is in a transaction before it is durable.
     clock.set(15);
     assert!(store.update(|txn| txn.get("a")?.ok_or(Error::EmptyKey)).is_err());
-    assert_eq!(store.get("a").unwrap(), None);
+    assert_eq!((store.get("a").unwrap(), store.revision()), (None, 4));
     clock.set(25);
     assert!(store.update_when(|txn| txn.get("b")?.map(Poll::Ready).ok_or(Error::EmptyKey)).is_err());
-    assert_eq!(store.get("b").unwrap(), None);
+    assert_eq!((store.get("b").unwrap(), store.revision()), (None, 5));
+}
+
+#[test]
+fn an_open_transaction_delays_the_deletion_of_a_key_but_not_its_expiry() {
+    let clock = Clock::default();
+    let store = Store::open_with("db", clock.options(&SimDisk::new(1))).unwrap();
+    let revision = store.put_with_ttl("session", "user", Duration::from_millis(10)).unwrap();
+    let (before, txn) = (store.snapshot(), store.begin().unwrap());
+    clock.set(10);
+    assert_eq!(store.get("session").unwrap(), None);
+    for (snapshot, keys) in [(store.snapshot(), 0), (before, 1), (store.snapshot_at(revision).unwrap(), 1)] {
+        let found = snapshot.get("session").unwrap().iter().count();
+        let ranges = (snapshot.range(..).count(), snapshot.range(..).rev().count());
+        assert_eq!((found, ranges, snapshot.count(..).unwrap()), (keys, (keys, keys), keys));
+    }
+    drop(txn);
+    assert!(!store.set_ttl("session", Duration::MAX).unwrap());
+}
+
+#[test]
+fn a_file_of_commit_4e9891c4_opens_on_read_only_media_and_for_writing() {
+    let (disk, clock) = (SimDisk::new(1), Clock::default());
+    let read_only = || Store::open_with("db", clock.options(&disk).read_only());
+    assert_eq!(read_only().unwrap_err().io_kind(), Some(ErrorKind::NotFound));
+    let bytes = include_bytes!("released/format-1.db");
+    disk.open(Path::new("db"), OpenOptions::create_new()).unwrap().write_all_at(bytes, 0).unwrap();
+    disk.set_faults(Faults { read_only: true, ..Faults::default() });
+    let (changes, first) = (disk.changes(), read_only().unwrap());
+    assert_eq!(first.get("session").unwrap().unwrap().value, "user");
+    clock.set(60_000);
+    for store in [first, read_only().unwrap()] {
+        assert!(store.range(..).map(|entry| entry.unwrap().value).eq([vec![79], vec![7; 5000]]));
+        assert_eq!((store.oldest_revision(), store.revision()), (71, 83));
+        assert_eq!(store.watch_after(.., 71).unwrap().map(Result::unwrap).count(), 14);
+        assert!(matches!(store.put("k", "v"), Err(Error::ReadOnly { .. })));
+        assert!(matches!(store.maintain(), Err(Error::ReadOnly { .. })));
+        store.verify().unwrap();
+    }
+    assert_eq!(disk.changes(), changes);
+    disk.set_faults(Faults::default());
+    let store = Store::open_with("db", clock.options(&disk)).unwrap();
+    assert_eq!(store.put("k", "v").unwrap(), 85);
+    store.verify().unwrap();
+}
+
+#[test]
+fn errors_keep_their_source_and_their_kind() {
+    let disk = SimDisk::new(1);
+    let store = open(&disk, 10).unwrap();
+    store.put("k", "v").unwrap();
+    disk.set_faults(Faults { read_only: true, ..Faults::default() });
+    let opened = Store::open_with("other", Clock::default().options(&disk));
+    for error in
+        [opened.err(), store.copy_to("copy").err(), store.put("k", "").err(), store.delete("k").err()]
+    {
+        let error = error.unwrap();
+        assert_eq!(error.io_kind(), Some(ErrorKind::ReadOnlyFilesystem), "{error}");
+        let root = std::iter::successors(error.source(), |&error| error.source()).last().unwrap();
+        assert!(root.downcast_ref::<io::Error>().unwrap().raw_os_error().is_some(), "{error}");
+    }
 }

@@ -1,0 +1,69 @@
+//! The reserve: disk space that the file holds in addition to its contents.
+//!
+//! A deletion and a compaction write new pages before they free old ones. The reserve lets them work on a full disk.
+
+use std::io;
+use std::sync::Arc;
+
+use stanchion_disk::File;
+use stanchion_mvcc as mvcc;
+
+use crate::{Error, Result};
+
+/// The file grows in multiples of this many bytes, because a commit that changes its length takes longer to sync.
+pub(crate) const STEP_BYTES: u64 = 64 << 10;
+
+/// Size of the reserve in bytes.
+pub(crate) fn reserve(file: &mvcc::Store) -> u64 {
+    (file.size_in_use() / 32).clamp(256 << 10, 16 << 20)
+}
+
+/// The free bytes that a commit of rows with `bytes` needs. It fills its pages only partly, and leaves the reserve.
+pub(crate) fn needed(file: &mvcc::Store, bytes: u64) -> u64 {
+    bytes + bytes / 8 + reserve(file)
+}
+
+/// Allocates space for the file. No commit or shrink step may run during a call.
+#[derive(Debug)]
+pub(crate) struct Space {
+    handle: Arc<dyn File>,
+    /// Number of bytes at the start of the file that have their space on the disk.
+    allocated: u64,
+}
+
+impl Space {
+    pub(crate) fn new(handle: Arc<dyn File>, file: &mvcc::Store) -> Self {
+        Self { handle, allocated: file.size() }
+    }
+
+    /// Allocates the reserve and the space for `bytes` of new rows, unless the file has enough free pages.
+    pub(crate) fn allocate(&mut self, file: &mvcc::Store, bytes: u64) -> Result<()> {
+        let wanted = (file.size_in_use() + needed(file, bytes)).next_multiple_of(STEP_BYTES);
+        self.allocated = self.allocated.max(file.size());
+        if wanted > self.allocated {
+            let len = self.handle.len().map_err(failed("look up", file))?;
+            // A failed allocation may keep all free space of the disk.
+            let undo = |error| self.handle.set_len(len).and(Err(error));
+            let allocated = self.handle.allocate(self.allocated, wanted - self.allocated).or_else(undo);
+            allocated.map_err(failed("extend", file))?;
+            self.allocated = wanted;
+        }
+        Ok(())
+    }
+
+    /// Records that the file may have been truncated to `len` bytes.
+    pub(crate) fn truncated(&mut self, len: u64) {
+        self.allocated = self.allocated.min(len);
+    }
+
+    /// Free bytes in the file and on its disk; `None` if the disk does not tell.
+    pub(crate) fn free(&self, file: &mvcc::Store) -> Result<Option<u64>> {
+        let available = self.handle.available_space().map_err(failed("find the free space for", file))?;
+        let unused = self.allocated.max(file.size()) - file.size_in_use();
+        Ok(available.map(|available| available.saturating_add(unused)))
+    }
+}
+
+fn failed(action: &str, file: &mvcc::Store) -> impl Fn(io::Error) -> Error {
+    move |error| Error::io(format!("cannot {action} {}", file.path().display()), error)
+}
