@@ -31,14 +31,17 @@ pub(crate) const META_PAGE_BYTES: usize = HEADER_SIZE + META_SIZE;
 
 const _: () = assert!(size_of::<usize>() == 8, "offsets into the map are file offsets: 64-bit targets only");
 
+#[inline]
 pub(crate) fn u16_at(bytes: &[u8], at: usize) -> u16 {
     u16::from_le_bytes(bytes[at..at + 2].try_into().expect("two bytes"))
 }
 
+#[inline]
 pub(crate) fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
 }
 
+#[inline]
 pub(crate) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
@@ -55,6 +58,7 @@ pub(crate) struct Header {
 
 impl Header {
     /// Decodes the first 16 bytes of `bytes`.
+    #[inline]
     pub(crate) fn decode(bytes: &[u8]) -> Self {
         Self {
             id: u64_at(bytes, 0),

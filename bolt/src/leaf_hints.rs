@@ -13,10 +13,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::search::{Bounds, number};
 
-/// Number of keys that share a hint. Keys are compared by their first eight bytes as a number.
+/// Number of keys that share a hint. Keys are compared by the numbers of their [`Bounds`].
 const SPAN: u64 = 1024;
 /// Number of hints, sufficient for a few million keys.
 const HINTS: u64 = 8192;
+/// From this value on, the counter at the end of a key is its number. Keys with its prefix then fill whole leaves.
+const COUNTER_MIN: u64 = 16;
 
 /// The hints for one file: one [`Hint`] per span of keys, found by the low bits of the span's number. Allocated at the
 /// first use.
@@ -55,10 +57,17 @@ impl Hint {
     }
 }
 
-/// Index and tag of the hint for a number.
-fn place(number: u64) -> (usize, u16) {
-    let span = number / SPAN;
-    ((span % HINTS) as usize, (span / HINTS) as u16)
+/// The number of a key, the length of the prefix before it, and the index and tag of its hint.
+#[inline]
+fn place(key: &[u8]) -> Option<(u64, usize, usize, u16)> {
+    let (first, last) = (number(key)?, u64::from_be_bytes(*key.last_chunk()?));
+    let (number, skip, span) = if key.len() >= 16 && (COUNTER_MIN..1 << 32).contains(&last) {
+        // The factor spreads the prefixes over the hints.
+        (last, key.len() - 8, (first.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) + last / SPAN)
+    } else {
+        (first, 0, first / SPAN)
+    };
+    Some((number, skip, (span % HINTS) as usize, (span / HINTS) as u16))
 }
 
 impl LeafHints {
@@ -66,8 +75,7 @@ impl LeafHints {
     #[inline]
     pub(crate) fn expected(&self, key: &[u8]) -> Option<(u64, Bounds)> {
         let hints = self.0.get()?;
-        let number = number(key)?;
-        let (place, tag) = place(number);
+        let (number, skip, place, tag) = place(key)?;
         let hint = Hint::unpack(hints[place].load(Ordering::Relaxed));
         if hint.keys == 0 || hint.tag != tag {
             return None;
@@ -76,22 +84,26 @@ impl LeafHints {
         let low = number.saturating_sub(u64::from(offset % keys));
         Some((
             u64::from(hint.first.wrapping_add(offset / keys)),
-            Bounds::numbers(low, low.saturating_add(keys.into())),
+            Bounds::numbers(low, low.saturating_add(keys.into())).behind(skip),
         ))
     }
 
     /// Records that `key` was searched in `leaf`, with keys within `bounds`.
     #[inline]
     pub(crate) fn remember(&self, key: &[u8], leaf: u64, bounds: Bounds) {
-        let (Some(number), Ok(keys @ 1..)) = (number(key), u8::try_from(bounds.width())) else { return };
+        let (Some((number, skip, place, tag)), Ok(keys @ 1..)) = (place(key), u8::try_from(bounds.width()))
+        else {
+            return;
+        };
+        let Some(low) = bounds.low(skip) else { return };
         // Distance from the start of the span to the first key of the leaf, in either direction.
         let start = number - number % SPAN;
-        let (ahead, back) = (bounds.low().saturating_sub(start), start.saturating_sub(bounds.low()));
+        let (ahead, back) = (low.saturating_sub(start), start.saturating_sub(low));
         let leaves = ahead.div_ceil(keys.into());
         // Damaged branches can have arbitrary bounds.
         let before = leaves.wrapping_mul(keys.into()).wrapping_sub(ahead).wrapping_add(back);
         let first = leaf.checked_sub(leaves).map(u32::try_from);
-        if let (Some(Ok(first)), Ok(before), (place, tag)) = (first, u8::try_from(before), place(number)) {
+        if let (Some(Ok(first)), Ok(before)) = (first, u8::try_from(before)) {
             let hints = self.0.get_or_init(|| (0..HINTS).map(|_| AtomicU64::new(0)).collect());
             hints[place].store(Hint { first, keys, before, tag }.pack(), Ordering::Relaxed);
         }
@@ -120,5 +132,15 @@ mod tests {
         assert!(leaf_hints.expected(&key(SPAN)).is_none(), "another span");
         assert!(leaf_hints.expected(&key(SPAN * HINTS)).is_none(), "another span with the same place");
         assert!(leaf_hints.expected(b"short").is_none());
+    }
+
+    #[test]
+    fn each_prefix_has_its_own_hints_for_a_counter() {
+        let leaf_hints = LeafHints::default();
+        let key = |prefix: u64, counter: u64| [prefix.to_be_bytes(), counter.to_be_bytes()].concat();
+        leaf_hints.remember(&key(7, 105), 300, Bounds::new(&key(7, 100), &key(7, 110)).expect("numbers"));
+        let (leaf, bounds) = leaf_hints.expected(&key(7, 523)).expect("a hint");
+        assert_eq!((leaf, bounds.place(&key(7, 523), 10)), (342, Some(3)));
+        assert!(leaf_hints.expected(&key(8, 523)).is_none());
     }
 }

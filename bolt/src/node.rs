@@ -334,6 +334,7 @@ impl<'a> Keys<'a> for NodeKeys<'a> {
 }
 
 /// Converts the result of a search among the keys of a branch to the index of the child for the key.
+#[inline]
 pub(crate) fn child_index((index, exact): (usize, bool)) -> usize {
     if exact { index } else { index.saturating_sub(1) }
 }

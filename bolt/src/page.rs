@@ -198,6 +198,7 @@ impl<'a> Page<'a> {
     }
 
     /// Child page of branch element `i` (`i < len`).
+    #[inline]
     pub(crate) fn child(&self, i: usize) -> u64 {
         debug_assert!(!self.is_leaf());
         u64_at(self.bytes, HEADER_SIZE + i * ELEMENT_SIZE + 8)

@@ -40,8 +40,12 @@ pub(crate) trait Keys<'a>: Copy {
             }
             bounds => bounds,
         };
-        match bounds.and_then(|bounds| bounds.place(key, self.count())) {
-            Some(guess) => search_from(self, key, guess),
+        match bounds.and_then(|bounds| Some((bounds.place(key, self.count())?, bounds.width()))) {
+            // Many keys share their first eight bytes.
+            Some((guess, width)) if width < self.count() as u64 / 4 => {
+                search_from(self, key, extrapolate(self, key, guess).unwrap_or(guess))
+            }
+            Some((guess, _)) => search_from(self, key, guess),
             None => search_between(self, key, 0, self.count()),
         }
     }
@@ -61,6 +65,15 @@ pub(crate) trait Keys<'a>: Copy {
 #[cold]
 fn fault<'a>(keys: impl Keys<'a>) -> Error {
     (0..keys.count()).find_map(|i| keys.key_at(i).err()).expect("a key could not be read")
+}
+
+/// Estimates the position of `key` from two keys at `near`, if the three differ only in a counter at their end.
+fn extrapolate<'a>(keys: impl Keys<'a>, key: &[u8], near: usize) -> Option<usize> {
+    let at = near.min(keys.count().checked_sub(2)?);
+    let first = keys.sound_key_at(at).filter(|first| number(first) == number(key))?;
+    let step = Bounds::new(first, keys.sound_key_at(at + 1)?).filter(|step| step.skip > 0)?;
+    let distance = step.number(key)?.checked_signed_diff(step.low)?;
+    Some(at.saturating_add_signed(distance.checked_div_euclid(step.width().cast_signed())? as isize))
 }
 
 /// Searches like [`Keys::find`], starting at `guess`. The distance doubles with each step. This reads one or two keys
@@ -120,7 +133,8 @@ pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     a.cmp(b)
 }
 
-/// The range of keys in a page, as numbers made of their first eight bytes.
+/// The range of keys in a page, as numbers made of eight of their bytes. These are the first ones, or a counter behind a
+/// common prefix, such as the sub revision of a row.
 ///
 /// Ascending keys, such as revisions or timestamps, and random keys are evenly distributed in this range. Their
 /// positions can therefore be estimated. A binary search would wait for memory at every key that it reads.
@@ -128,27 +142,47 @@ pub(crate) fn compare(a: &[u8], b: &[u8]) -> Ordering {
 pub(crate) struct Bounds {
     low: u64,
     high: u64,
+    /// Number of bytes of a key before its number.
+    skip: usize,
 }
 
 impl Bounds {
     /// Returns `None` for keys of less than eight bytes, which are not compared as numbers.
+    #[inline]
     pub(crate) fn new(low: &[u8], high: &[u8]) -> Option<Self> {
-        Some(Self { low: number(low)?, high: number(high)? })
+        let first = Self::numbers(number(low)?, number(high)?);
+        let skip = low.len().min(high.len()) - 8;
+        // A counter begins with a zero byte, and text does not. A wrong assumption only makes the estimate poor.
+        if first.low != first.high || high[skip] != 0 {
+            return Some(first);
+        }
+        Some(Self { low: number(&low[skip..])?, high: number(&high[skip..])?, skip })
+    }
+
+    #[inline]
+    fn number(&self, key: &[u8]) -> Option<u64> {
+        number(key.get(self.skip..)?)
     }
 
     /// Creates bounds from two numbers.
     pub(crate) fn numbers(low: u64, high: u64) -> Self {
-        Self { low, high }
+        Self { low, high, skip: 0 }
     }
 
-    pub(crate) fn low(&self) -> u64 {
-        self.low
+    /// The same numbers behind a prefix of `skip` bytes.
+    pub(crate) fn behind(self, skip: usize) -> Self {
+        Self { skip, ..self }
+    }
+
+    /// The lower bound, if the numbers follow a prefix of `skip` bytes.
+    pub(crate) fn low(&self, skip: usize) -> Option<u64> {
+        (self.skip == skip).then_some(self.low)
     }
 
     /// Whether `key` is certainly within the bounds. Returns false for a key with the same first eight bytes as a
     /// bound.
     pub(crate) fn surround(&self, key: &[u8]) -> bool {
-        number(key).is_some_and(|key| self.low < key && key < self.high)
+        self.skip == 0 && number(key).is_some_and(|key| self.low < key && key < self.high)
     }
 
     /// Difference between the upper and the lower bound.
@@ -158,9 +192,10 @@ impl Bounds {
 
     /// Estimated position of `key` among `len` keys that are evenly distributed within the bounds. Returns `None` if
     /// the bounds are equal.
+    #[inline]
     pub(crate) fn place(&self, key: &[u8], len: usize) -> Option<usize> {
         let width = self.high.checked_sub(self.low).filter(|&width| width > 0)?;
-        let offset = number(key)?.saturating_sub(self.low).min(width);
+        let offset = self.number(key)?.saturating_sub(self.low).min(width);
         // With an offset of 32 bits, the product cannot overflow for any number of keys that fits into memory.
         let shift = (u64::BITS - width.leading_zeros()).saturating_sub(32);
         Some(((offset >> shift).saturating_mul(len as u64) / (width >> shift)) as usize)
@@ -197,6 +232,21 @@ mod tests {
         bytes
     }
 
+    fn revision(main: u64, sub: u64) -> Vec<u8> {
+        [&main.to_be_bytes()[..], b"_", &sub.to_be_bytes()].concat()
+    }
+
+    #[test]
+    fn a_counter_behind_a_prefix_gives_the_place() {
+        let bounds = Bounds::new(&revision(7, 100), &revision(7, 120)).unwrap();
+        assert_eq!(bounds.place(&revision(7, 113), 20), Some(13));
+        assert!(!bounds.surround(&revision(110, 110)));
+        let keys: Vec<_> = (0..40).map(|n| revision(n / 20, n % 20 * 16)).collect();
+        let bytes = leaf(&keys);
+        let page = Page::new(&bytes, 0, Header::decode(&bytes)).unwrap();
+        assert_eq!([0, 40].map(|near| extrapolate(page, &revision(1, 50), near)), [None, Some(23)]);
+    }
+
     proptest! {
         #![proptest_config(crate::cases(256))]
 
@@ -204,15 +254,16 @@ mod tests {
         fn a_guess_of_the_place_changes_nothing_but_the_way_there(
             keys in prop::collection::btree_set(prop_oneof![
                 (0_u64..200).prop_map(|n| [&n.to_be_bytes()[..], b"_"].concat()),
+                (0..2_u64, any::<u64>(), 0..64).prop_map(|(main, sub, shift)| revision(main, sub >> shift)),
                 prop::collection::vec(any::<u8>(), 0..12),
             ], 1..KEYS),
             asked in prop_oneof![(0_u64..200).prop_map(|n| [&n.to_be_bytes()[..], b"_"].concat()), prop::collection::vec(any::<u8>(), 0..12)],
-            bounds in any::<Option<(u64, u64)>>(),
+            bounds in prop::option::of((any::<u64>(), any::<u64>(), 0..64, 0..12_usize)),
         ) {
             let keys: Vec<_> = keys.into_iter().collect();
             let bytes = leaf(&keys);
             let page = Page::new(&bytes, 0, Header::decode(&bytes)).unwrap();
-            let bounds = bounds.map(|(low, high)| Bounds { low, high });
+            let bounds = bounds.map(|(low, high, shift, skip)| Bounds { low: low >> shift, high: high >> shift, skip });
             for key in keys.iter().chain([&asked]) {
                 let expected = match keys.binary_search(key) {
                     Ok(at) => (at, true),
