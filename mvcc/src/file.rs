@@ -10,10 +10,10 @@ use std::time::Duration;
 use stanchion_bolt::{Bucket, BucketMut, Db, Entry, Finder, Options, ReadTx, WriteTx};
 use stanchion_disk::Disk;
 
-use crate::checksums::{Checksums, Reports, TOTALS, record_sum};
+use crate::checksums::{Candidates, Checksums, Reports, TOTALS, record_sum};
 use crate::schema::Table;
 use crate::shrink::ShrinkStep;
-use crate::{Error, RowKey};
+use crate::{Error, Revision, RowKey};
 
 /// Fill factor for split pages. Rows are added in ascending order, so the lower page of a split needs little free
 /// space.
@@ -226,21 +226,26 @@ impl Image {
         self.reports.note(error)
     }
 
+    /// The argument of [`checked`](Self::checked); `None` without checksums.
+    #[inline]
+    pub(crate) fn candidates(&self, revision: Revision) -> Option<Candidates<'_>> {
+        Some(self.checksums()?.rows.candidates(revision))
+    }
+
     /// Checks the result of the lookup of a row that must exist.
     #[inline]
     pub(crate) fn checked<'a>(
         &self,
         key: RowKey,
+        sums: Option<Candidates<'_>>,
         found: Result<Option<&'a [u8]>, FileError>,
     ) -> Result<&'a [u8], Error> {
         let revision = key.revision;
         let error = match found {
-            Ok(Some(value)) => {
-                match self.checksums().map_or(Ok(()), |checksums| checksums.check_row(key, value)) {
-                    Ok(()) => return Ok(value),
-                    Err(error) => error,
-                }
-            }
+            Ok(Some(value)) => match sums.map_or(Ok(()), |sums| sums.check_row(key, value)) {
+                Ok(()) => return Ok(value),
+                Err(error) => error,
+            },
             Ok(None) => Error::MissingRow { revision },
             Err(error) if error.is_damage() => Error::DamagedRow { revision, what: error.to_string() },
             Err(error) => error.into(),

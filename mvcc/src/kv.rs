@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use stanchion_protobuf::{Excess, take_varint};
 
 use crate::pb::{self, DecodeError, Reader};
 
@@ -37,7 +38,28 @@ impl<'a> KeyValueRef<'a> {
     ///
     /// # Errors
     /// [`DecodeError`] if the bytes are not a valid `KeyValue`.
+    #[inline]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+        Self::decode_ordered(bytes).map_or_else(|| Self::decode_any(bytes), Ok)
+    }
+
+    /// Decodes a valid message whose fields are in the order of [`encode_to`](Self::encode_to).
+    #[inline]
+    fn decode_ordered(mut bytes: &'a [u8]) -> Option<Self> {
+        let rest = &mut bytes;
+        let kv = Self {
+            key: take_bytes(rest, KEY)?,
+            create_revision: take_int(rest, CREATE_REVISION)?,
+            mod_revision: take_int(rest, MOD_REVISION)?,
+            version: take_int(rest, VERSION)?,
+            value: take_bytes(rest, VALUE)?,
+            lease: take_int(rest, LEASE)?,
+        };
+        rest.is_empty().then_some(kv)
+    }
+
+    #[cold]
+    fn decode_any(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut kv = Self::default();
         let mut reader = Reader::new(bytes);
         while let Some((field, value)) = reader.next()? {
@@ -85,6 +107,25 @@ impl<'a> KeyValueRef<'a> {
     }
 }
 
+/// Removes a tag and the number behind it. Returns 0 if another tag is next, and `None` for an invalid number.
+#[inline(always)]
+fn take_tagged(bytes: &mut &[u8], tag: u8) -> Option<u64> {
+    let Some(rest) = bytes.strip_prefix(&[tag]) else { return Some(0) };
+    *bytes = rest;
+    take_varint(bytes, Excess::Ignore).ok()
+}
+
+#[inline(always)]
+fn take_int(bytes: &mut &[u8], field: u8) -> Option<i64> {
+    take_tagged(bytes, field << 3).map(u64::cast_signed)
+}
+
+#[inline(always)]
+fn take_bytes<'a>(bytes: &mut &'a [u8], field: u8) -> Option<&'a [u8]> {
+    let len = usize::try_from(take_tagged(bytes, field << 3 | 2)?).ok()?;
+    bytes.split_off(..len)
+}
+
 /// Position of the key in an encoded `KeyValue` that starts with it.
 pub(crate) fn key_span(key_len: usize) -> Range<usize> {
     let start = 1 + pb::varint_len(key_len as u64);
@@ -107,6 +148,12 @@ pub(crate) fn user_key(row: &[u8]) -> Result<&[u8], DecodeError> {
 /// Returns the `mod_revision` of an encoded `KeyValue` without reading later fields; `None` if it has none or is invalid.
 #[inline]
 pub(crate) fn mod_revision(row: &[u8]) -> Option<i64> {
+    let rest = &mut &row[..];
+    take_bytes(rest, KEY)?;
+    take_int(rest, CREATE_REVISION)?;
+    if let found @ 1.. = take_int(rest, MOD_REVISION)? {
+        return Some(found);
+    }
     let mut reader = Reader::new(row);
     loop {
         if let (field @ 3, value) = reader.next().ok()?? {
@@ -147,11 +194,16 @@ mod tests {
             prop_assert_eq!(bytes.len(), kv.encoded_len());
             prop_assert_eq!(KeyValueRef::decode(&bytes), Ok(kv));
             prop_assert_eq!(user_key(&bytes), Ok(&key[..]));
+            for len in 0..bytes.len() {
+                for other in [&bytes[..len], &[&bytes[len..], &bytes[..len]].concat()] {
+                    prop_assert_eq!(KeyValueRef::decode(other), KeyValueRef::decode_any(other));
+                }
+            }
         }
 
         #[test]
         fn no_bytes_make_it_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
-            let _ = KeyValueRef::decode(&bytes);
+            prop_assert_eq!(KeyValueRef::decode(&bytes), KeyValueRef::decode_any(&bytes));
             let _ = user_key(&bytes);
         }
     }

@@ -167,6 +167,16 @@ impl Rows {
         Some(self.buffer.slice(start..end))
     }
 
+    /// Shares the buffer for a part of a message from [`iter`](Self::iter), such as its value.
+    ///
+    /// # Panics
+    /// If `part` is neither empty nor in the buffer.
+    #[must_use]
+    #[inline]
+    pub fn share(&self, part: &[u8]) -> Bytes {
+        self.buffer.slice_ref(part)
+    }
+
     /// The encoded `KeyValue` messages in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.spans.iter().map(|&(start, end)| &self.buffer[start..end])
@@ -386,13 +396,13 @@ pub(crate) trait RowSource {
     fn row(&self, revision: Revision) -> Result<RowBytes<'_>>;
 
     /// Visits the values of up to [`ROWS_TOGETHER`] such rows in order. For rows that are far apart, this is much
-    /// faster than calls of [`row`](Self::row), because the memory accesses overlap.
-    fn each_row(&self, revisions: &[Revision], visit: impl FnMut(RowBytes<'_>)) -> Result<()>;
+    /// faster than calls of [`row`](Self::row), because the memory accesses overlap. Stops and returns false if `visit` does.
+    fn each_row(&self, revisions: &[Revision], visit: impl FnMut(RowBytes<'_>) -> bool) -> Result<bool>;
 }
 
 /// Maximum number of rows to look up together.
 pub(crate) const ROWS_TOGETHER: usize = 64;
-/// Rows with main revisions at most this far apart are often in the same page. There the next row is found without a
+/// Rows with revisions at most this far apart are often in the same page. There the next row is found without a
 /// search.
 const NEAR: u64 = 4;
 
@@ -512,21 +522,55 @@ pub(crate) fn walk_to_limit(
 /// Visits the rows of `revisions` in order. Rows that are far apart are looked up together.
 pub(crate) fn visit_rows(
     rows: &impl RowSource,
-    mut revisions: &[Revision],
+    revisions: &[Revision],
     mut visit: impl FnMut(RowBytes<'_>),
 ) -> Result<()> {
-    let mut last = None::<Revision>;
+    visit_rows_while(rows, revisions, |row| {
+        visit(row);
+        true
+    })
+}
+
+/// Like [`visit_rows`], but only while `visit` returns true.
+fn visit_rows_while(
+    rows: &impl RowSource,
+    mut revisions: &[Revision],
+    mut visit: impl FnMut(RowBytes<'_>) -> bool,
+) -> Result<()> {
+    let mut neighbour = revisions.get(1).copied();
     while let Some(&next) = revisions.first() {
-        let is_near = last.is_none_or(|last| last.main.abs_diff(next.main) <= NEAR);
+        let is_near = neighbour.is_none_or(|other| are_near(other.min(next), other.max(next)));
         let (now, later) = revisions.split_at(if is_near { 1 } else { revisions.len().min(ROWS_TOGETHER) });
-        if is_near {
-            visit(rows.row(next)?);
-        } else {
-            rows.each_row(now, &mut visit)?;
-        }
-        (last, revisions) = (now.last().copied(), later);
+        let goes_on = if is_near { visit(rows.row(next)?) } else { rows.each_row(now, &mut visit)? };
+        (neighbour, revisions) = (now.last().copied(), if goes_on { later } else { &[] });
     }
     Ok(())
+}
+
+fn are_near(older: Revision, newer: Revision) -> bool {
+    let since = if older.main == newer.main { older.sub } else { 0 };
+    older.main.abs_diff(newer.main) <= NEAR && newer.sub.abs_diff(since) <= NEAR
+}
+
+/// Implements [`ReadTxn::page`](crate::ReadTxn::page).
+pub(crate) fn page(
+    index: &KeyIndex,
+    rows: &impl RowSource,
+    range: KeyRange<'_>,
+    main: i64,
+    options: &RangeOptions,
+    bytes: usize,
+) -> Result<(Rows, bool)> {
+    let mut revisions = SmallVec::<[Revision; ROWS_TOGETHER]>::new();
+    let more = walk_to_limit(index, range, main, options, |_, revision| revisions.push(revision));
+    let mut out = RowsBuilder::expecting(revisions.len());
+    visit_rows_while(rows, &revisions, |row| {
+        out.expected = out.expected.min(out.len + 1 + bytes / row.len().max(1));
+        out.push(&row);
+        out.framed_len < bytes
+    })?;
+    let more = more || out.len < revisions.len();
+    Ok((out.finish(), more))
 }
 
 /// A pair without its value, for results with keys only.

@@ -8,13 +8,15 @@ use smallvec::SmallVec;
 use stanchion_bolt::Finder;
 
 use crate::buffer::{Buffer, Row};
-use crate::checksums::named;
+use crate::checksums::{Candidates, named};
 use crate::file::Image;
 use crate::hash::{Crc, Kept, KvHash, KvHasher};
 use crate::index::KeyIndex;
 use crate::range::{self, ROWS_TOGETHER, RowBytes, RowSource};
 use crate::schema::{ReadRecords, Table, meta_is_outside_hash};
-use crate::{DeferredRows, Error, KeyRange, RangeOptions, RangeResult, Result, Revision, RowKey};
+use crate::{
+    DeferredRows, Error, KeyRange, RangeOptions, RangeResult, Result, Revision, RowKey, Rows, SortOrder,
+};
 
 /// A snapshot of the store at its current revision. It can also read older revisions down to the compact revision.
 ///
@@ -96,14 +98,16 @@ impl RowImage {
     }
 
     /// See [`RowSource::each_row`].
-    fn each_row(&self, revisions: &[Revision], mut visit: impl FnMut(RowBytes<'_>)) -> Result<()> {
+    fn each_row(&self, revisions: &[Revision], mut visit: impl FnMut(RowBytes<'_>) -> bool) -> Result<bool> {
         let buffered_from = self.buffered_from();
         let in_file = |revision: &Revision| revision.main < buffered_from;
         for run in revisions.chunk_by(|a, b| in_file(a) == in_file(b)) {
             if !in_file(&run[0]) {
                 for &revision in run {
                     let row = self.buffered(RowKey::put(revision))?;
-                    visit(RowBytes::Buffered(row.ok_or(Error::MissingRow { revision })?));
+                    if !visit(RowBytes::Buffered(row.ok_or(Error::MissingRow { revision })?)) {
+                        return Ok(false);
+                    }
                 }
                 continue;
             }
@@ -114,11 +118,16 @@ impl RowImage {
                 let failed = run.iter().find_map(|&revision| self.image.row(RowKey::put(revision)).err());
                 failed.unwrap_or_else(|| self.image.note(error))
             })?;
-            for (row, &revision) in rows.into_iter().zip(run) {
-                visit(RowBytes::Mapped(self.image.checked(RowKey::put(revision), Ok(row))?));
+            let sums: SmallVec<[_; ROWS_TOGETHER]> =
+                run.iter().map(|&revision| self.image.candidates(revision)).collect();
+            sums.iter().flatten().for_each(Candidates::touch);
+            for ((row, &revision), &sums) in rows.into_iter().zip(run).zip(&sums) {
+                if !visit(RowBytes::Mapped(self.image.checked(RowKey::put(revision), sums, Ok(row))?)) {
+                    return Ok(false);
+                }
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Looks up the bucket of rows once, for reading many rows.
@@ -143,8 +152,9 @@ impl<'a> RowReader<'a> {
             return Ok(RowBytes::Buffered(buffered));
         }
         let image = &*self.rows.image;
+        let sums = image.candidates(key.revision).inspect(Candidates::touch);
         let found = self.finder.as_ref().map_or(Ok(None), |finder| image.find(finder, &key.encode()));
-        image.checked(key, found).map(RowBytes::Mapped)
+        image.checked(key, sums, found).map(RowBytes::Mapped)
     }
 }
 
@@ -152,7 +162,11 @@ impl Image {
     /// The value of a row in the file.
     #[inline]
     pub(crate) fn row(&self, key: RowKey) -> Result<&[u8]> {
-        self.checked(key, self.get(Table::Key, &key.encode()))
+        self.checked(
+            key,
+            self.candidates(key.revision).inspect(Candidates::touch),
+            self.get(Table::Key, &key.encode()),
+        )
     }
 }
 
@@ -162,7 +176,7 @@ impl RowSource for RowReader<'_> {
         self.row_of(RowKey::put(revision))
     }
 
-    fn each_row(&self, revisions: &[Revision], visit: impl FnMut(RowBytes<'_>)) -> Result<()> {
+    fn each_row(&self, revisions: &[Revision], visit: impl FnMut(RowBytes<'_>) -> bool) -> Result<bool> {
         self.rows.each_row(revisions, visit)
     }
 }
@@ -299,6 +313,24 @@ impl ReadTxn {
             range,
             range::read(&self.index, &self.rows.reader()?, range, main, self.current, options, bytes_max),
         )
+    }
+
+    /// Reads the first pairs of a range at `revision` in the order of their keys, without counting the others. The page ends after
+    /// `limit` pairs (0 = unlimited), or with the pair that reaches `bytes`. Also returns whether more follow.
+    ///
+    /// # Errors
+    /// [`Error::Future`], [`Error::Compacted`], or an error of the file.
+    pub fn page(
+        &self,
+        range: KeyRange<'_>,
+        revision: i64,
+        sort_order: SortOrder,
+        limit: usize,
+        bytes: usize,
+    ) -> Result<(Rows, bool)> {
+        let main = readable(revision, self.current, self.compacted)?;
+        let options = RangeOptions { limit, sort_order, ..RangeOptions::default() };
+        self.checked(range, range::page(&self.index, &self.rows.reader()?, range, main, &options, bytes))
     }
 
     /// Completes a read of `range`: checks that the index was complete, and names the key of a damaged row.

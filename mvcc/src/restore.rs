@@ -2,7 +2,7 @@
 //!
 //! In the first phase, each thread reads a part of the rows directly from the mapped file. It collects the data for
 //! the index, partitioned by key. In the second phase, each thread sorts partitions and builds their parts of the
-//! tree. A partition fits into the CPU cache, which makes sorting fast. Values are neither copied nor read. The result
+//! tree. A partition fits into the CPU cache, which makes sorting fast. Values are read only for checksums. The index
 //! does not depend on the number of threads.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use crate::checksums::{RowSums, row_sum};
 use crate::file::Image;
 use crate::index::stored::StoredChange;
 use crate::index::{Change, IndexBuilder};
@@ -20,7 +21,9 @@ use crate::{Error, KeyValueRef, Result, Revision, RowKey, kv};
 /// Number of tasks per thread. Several small tasks distribute the work evenly.
 const PIECES_PER_THREAD: usize = 4;
 /// Approximate number of rows per partition.
-const PART_ROWS: i64 = 16 << 10;
+const PART_ROWS: i64 = 8 << 10;
+/// Bytes of the file for which the number of partitions assumes at least one row.
+const USUAL_ROW_BYTES: u64 = 256;
 /// Maximum number of partitions, so that finding the partition of a row stays cheap.
 const PARTS_MAX: usize = 256;
 /// Number of rows sampled per partition, to find keys that divide the rows evenly.
@@ -34,6 +37,8 @@ pub(crate) const REVISION_MAX: i64 = 1 << 62;
 pub(crate) struct Restored {
     pub(crate) index: IndexBuilder,
     pub(crate) lease_keys: Vec<LeaseKey>,
+    /// The checksums of all rows, if they were requested.
+    pub(crate) sums: RowSums,
 }
 
 /// The data that the index needs from a set of rows.
@@ -58,7 +63,7 @@ struct Note {
 /// A row during sorting.
 #[derive(Clone, Copy, Debug)]
 struct Item<'a> {
-    /// Eight bytes of the key as a number.
+    /// Eight bytes of the key as a number. Equal keys have equal ones.
     prefix: u64,
     key: &'a [u8],
     note: &'a Note,
@@ -82,7 +87,7 @@ impl Notes {
 }
 
 /// Reads all rows with `threads` threads; 0 uses one thread per processor. `last_main` is the store's revision.
-pub(crate) fn restore(image: &Image, last_main: i64, threads: usize) -> Result<Restored> {
+pub(crate) fn restore(image: &Image, last_main: i64, threads: usize, has_sums: bool) -> Result<Restored> {
     let threads = match threads {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         threads => threads,
@@ -93,17 +98,20 @@ pub(crate) fn restore(image: &Image, last_main: i64, threads: usize) -> Result<R
     // The first row is higher only in a damaged file, which the scans report.
     let first = first.revision.main.min(last_main);
     let pieces = if threads == 1 { 1 } else { threads * PIECES_PER_THREAD };
-    let rows = last_main.saturating_sub(first);
+    // A revision can have many rows.
+    let rows = last_main.saturating_sub(first).max((image.size() / USUAL_ROW_BYTES).cast_signed());
     let parts = usize::try_from(rows / PART_ROWS).unwrap_or(PARTS_MAX).clamp(pieces, PARTS_MAX.max(pieces));
     let pivots = pivots(image, first, last_main, parts)?;
     let segments = segments(first, last_main, pieces);
-    let read = in_parallel(threads, segments.len(), |i| read_segment(image, segments[i], &pivots))?;
+    let read = in_parallel(threads, segments.len(), |i| read_segment(image, segments[i], &pivots, has_sums))?;
+    let (read, sums): (Vec<_>, Vec<_>) = read.into_iter().unzip();
     let read = Mutex::new(read);
     let built = in_parallel(threads, pivots.len() + 1, |part| {
         let mine: Vec<_> = read.lock().iter_mut().map(|segment| std::mem::take(&mut segment[part])).collect();
         build_part(&mine)
     })?;
     let mut restored = Restored::default();
+    sums.into_iter().for_each(|sums| restored.sums.append(sums));
     for (index, lease_keys) in built {
         restored.index.append(index);
         restored.lease_keys.extend(lease_keys);
@@ -157,8 +165,11 @@ fn pivots(image: &Image, first: i64, last: i64, parts: usize) -> Result<Vec<Vec<
         return Ok(Vec::new());
     }
     let mut samples = Vec::new();
-    for (from, _) in segments(first, last, parts * SAMPLES_PER_PART) {
-        if let Some((row, value)) = image.rows_from(Revision::new(from, 0))?.next()? {
+    let places = segments(first, last, parts * SAMPLES_PER_PART);
+    for (from, _) in &places {
+        let mut rows = image.rows_from(Revision::new(*from, 0))?;
+        for _ in 0..parts * SAMPLES_PER_PART / places.len() {
+            let Some((row, value)) = rows.next()? else { break };
             samples.push(kv::user_key(value).map_err(|e| Error::row(&row.encode(), e))?);
         }
     }
@@ -171,12 +182,29 @@ fn pivots(image: &Image, first: i64, last: i64, parts: usize) -> Result<Vec<Vec<
 }
 
 /// Reads the rows of a segment and adds them to the partitions between the pivots, in revision order.
-fn read_segment(image: &Image, (from, to): (i64, i64), pivots: &[Vec<u8>]) -> Result<Vec<Notes>> {
+fn read_segment(
+    image: &Image,
+    (from, to): (i64, i64),
+    pivots: &[Vec<u8>],
+    has_sums: bool,
+) -> Result<(Vec<Notes>, RowSums)> {
     let mut parts: Vec<Notes> = (0..=pivots.len()).map(|_| Notes::default()).collect();
-    changes(image, from, to - 1, |changed| {
-        parts[pivots.partition_point(|pivot| &pivot[..] <= changed.key)].push(&changed);
+    let prefixes: Vec<u64> = pivots.iter().map(|pivot| prefix(pivot)).collect();
+    let mut sums = RowSums::default();
+    image.rows_from(Revision::new(from, 0))?.visit_until(to - 1, |row, value| {
+        if has_sums {
+            sums.push(row.revision, row_sum(row, value));
+        }
+        let changed = change_of(row, value)?;
+        let own = prefix(changed.key);
+        let mut part = prefixes.partition_point(|other| *other < own);
+        if prefixes.get(part) == Some(&own) {
+            part += pivots[part..].partition_point(|pivot| &pivot[..] <= changed.key);
+        }
+        parts[part].push(&changed);
+        Ok(())
     })?;
-    Ok(parts)
+    Ok((parts, sums))
 }
 
 /// Visits the rows with main revisions from `from` to `to` in order, as changes for the index.
@@ -186,14 +214,13 @@ pub(crate) fn changes(
     to: i64,
     mut visit: impl FnMut(StoredChange<'_>),
 ) -> Result<()> {
-    let mut rows = image.rows_from(Revision::new(from, 0))?;
-    while let Some((row, value)) = rows.next_until(to)? {
-        visit(change_of(row, value)?);
-    }
-    Ok(())
+    image
+        .rows_from(Revision::new(from, 0))?
+        .visit_until(to, |row, value| change_of(row, value).map(&mut visit))
 }
 
 /// Decodes a row. Checks that its numbers are low enough to be incremented without overflow.
+#[inline(always)]
 pub(crate) fn change_of(row: RowKey, value: &[u8]) -> Result<StoredChange<'_>> {
     let invalid = |what: String| Error::record(Table::Key.name(), &row.encode(), what);
     let KeyValueRef { key, create_revision: create, version, lease, .. } =
@@ -212,7 +239,7 @@ fn build_part(notes: &[Notes]) -> Result<(IndexBuilder, Vec<LeaseKey>)> {
     notes.iter().for_each(|notes| items.extend(notes.items()));
     sort(&mut items, 0);
     let (mut index, mut lease_keys, mut changes) = (IndexBuilder::default(), Vec::new(), Vec::new());
-    for rows in items.chunk_by(|a, b| a.key == b.key) {
+    for rows in items.chunk_by(|a, b| a.prefix == b.prefix && a.key == b.key) {
         changes.clear();
         for Item { note: Note { change, .. }, .. } in rows {
             // A tombstone of a deleted key has no effect, so skip repeated ones.
@@ -264,10 +291,13 @@ fn sort_small(items: &mut [Item<'_>], depth: usize) {
     });
 }
 
+#[inline]
 fn prefix(key: &[u8]) -> u64 {
+    if let Some(bytes) = key.first_chunk() {
+        return u64::from_be_bytes(*bytes);
+    }
     let mut bytes = [0; 8];
-    let len = key.len().min(8);
-    bytes[..len].copy_from_slice(&key[..len]);
+    bytes[..key.len()].copy_from_slice(key);
     u64::from_be_bytes(bytes)
 }
 

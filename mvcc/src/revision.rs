@@ -62,6 +62,7 @@ impl RowKey {
 
     /// Encodes the key as stored.
     #[must_use]
+    #[inline]
     pub fn encode(self) -> EncodedRowKey {
         let mut bytes = [0; TOMBSTONE_LEN];
         bytes[..8].copy_from_slice(&self.revision.main.to_be_bytes());
@@ -76,6 +77,7 @@ impl RowKey {
     /// Decodes a stored key. Returns `None` if the length, separator or tombstone mark is wrong, or a number is
     /// negative.
     #[must_use]
+    #[inline]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let tombstone = match bytes.len() {
             REVISION_LEN => false,

@@ -67,6 +67,31 @@ impl<'a> Scan<'a> {
         self.advance().map_err(|error| self.image.note(error))
     }
 
+    /// Visits the remaining rows up to the main revision `main`. This is faster than calls of [`next`](Self::next), whose results
+    /// pass through memory.
+    #[inline]
+    pub(crate) fn visit_until(
+        self,
+        main: i64,
+        mut visit: impl FnMut(RowKey, &'a [u8]) -> Result<()>,
+    ) -> Result<()> {
+        let Self { image, mut cursor, mut sequence, mut ahead } = self;
+        while let Some((RowKey { revision, tombstone }, value)) = ahead {
+            let row = RowKey { revision, tombstone };
+            if let Some(sequence) = &mut sequence {
+                sequence.check(row, value).map_err(|error| image.note(error))?;
+            }
+            ahead = decode(cursor.next().map_err(|error| image.note(error))?)
+                .map_err(|error| image.note(error))?;
+            check_order(Some((row, value)), ahead).map_err(|error| image.note(error))?;
+            if revision.main > main {
+                return Ok(());
+            }
+            visit(row, value)?;
+        }
+        sequence.map_or(Ok(()), |sequence| sequence.end().map_err(|error| image.note(error)))
+    }
+
     /// The checksum of the last returned row; 0 without checksums.
     pub(crate) fn sum(&self) -> u32 {
         self.sequence.as_ref().map_or(0, Sequence::sum)
@@ -129,7 +154,7 @@ fn check_order(before: Option<FileRow<'_>>, after: Option<FileRow<'_>>) -> Resul
 }
 
 /// Decodes the key of a row, and compares it with the value.
-#[inline]
+#[inline(always)]
 fn decode(record: Option<Record<'_>>) -> Result<Option<FileRow<'_>>> {
     let Some((key, value)) = record else { return Ok(None) };
     let Some(row) = RowKey::decode(key).filter(|row| row.revision.main > 0) else {

@@ -260,23 +260,33 @@ impl Store {
         let from = options.checkpoint.as_deref().filter(|_| !options.read_only);
         let facts =
             Facts { compacted: compact_revision, revision, added: opening.as_ref().and_then(Opening::added) };
-        let mut loaded =
+        let loaded =
             from.map(|path| Checkpoints::load(&disk, path, &rows.image, facts, settings)).transpose()?;
         let is_new = revision == 1 && applied.index == 0;
         let is_verified = opening.is_some() && (facts.added.is_some() || is_new);
-        if let Some(opening) = opening {
-            let sums = loaded.as_mut().and_then(|loaded| loaded.as_mut().ok()?.sums.take());
-            rows.image.set_checksums(opening.finish(&rows.image, sums, compact_revision, revision)?);
-        }
         let has_whole_index = !matches!(loaded, Some(Ok(_)));
         let (index, lease_keys, checkpoints, unused_checkpoint) = match (from, loaded) {
-            (Some(path), Some(Ok(loaded))) => {
+            (Some(path), Some(Ok(mut loaded))) => {
+                if let Some(opening) = opening {
+                    let sums = loaded.sums.take();
+                    rows.image.set_checksums(opening.finish(
+                        &rows.image,
+                        sums,
+                        compact_revision,
+                        revision,
+                    )?);
+                }
                 let checkpoints = Checkpoints::continued(disk, path, settings.checkpoint_sizes, &loaded);
                 (loaded.index, loaded.lease_keys, Some(checkpoints), None)
             }
             (from, loaded) => {
-                let Restored { index, lease_keys } =
-                    restore::restore(&rows.image, revision, options.restore_threads)?;
+                let Restored { index, lease_keys, sums } =
+                    restore::restore(&rows.image, revision, options.restore_threads, opening.is_some())?;
+                if let Some(opening) = opening {
+                    rows.image.set_checksums(opening.finish_computed(sums, compact_revision, revision)?);
+                    // With checksums, a scan notices that the oldest rows are missing.
+                    rows.image.rows_from(Revision::default())?.next()?;
+                }
                 let size = file.size();
                 let missing = |path| {
                     Checkpoints::missing(disk, path, settings.checkpoint_sizes, revision, &lease_keys, size)

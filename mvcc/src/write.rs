@@ -493,11 +493,11 @@ impl RowSource for TxnRows<'_> {
         Ok(RowBytes::Buffered(own.row().value))
     }
 
-    fn each_row(&self, revisions: &[Revision], mut visit: impl FnMut(RowBytes<'_>)) -> Result<()> {
+    fn each_row(&self, revisions: &[Revision], mut visit: impl FnMut(RowBytes<'_>) -> bool) -> Result<bool> {
         if revisions.iter().all(|revision| revision.main <= self.base) {
             return self.stored.each_row(revisions, visit);
         }
-        revisions.iter().try_for_each(|&revision| self.row(revision).map(&mut visit))
+        revisions.iter().try_fold(true, |goes_on, &revision| Ok(goes_on && visit(self.row(revision)?)))
     }
 }
 

@@ -45,7 +45,9 @@ impl StoredPart {
         let (source, revision) = (&*self.source, self.outline.revision);
         let build = || {
             source.image.verify_rows(&mut || true)?;
-            Ok(restore::restore(&source.image, revision, source.restore_threads)?.index.finish(revision))
+            Ok(restore::restore(&source.image, revision, source.restore_threads, false)?
+                .index
+                .finish(revision))
         };
         let index = source.rebuilt.get_or_init(build).as_ref().map_err(ToString::to_string)?;
         index.extract(&self.outline).map_err(|invalid| invalid.0.to_owned())

@@ -123,7 +123,8 @@ impl ReadTxn {
         };
         let mut scan = copy.rows_from(Revision::default())?;
         while let Some((key, theirs)) = scan.next_until(main.min(self.current))? {
-            let is_sound = |value: &[u8]| checksums.check_row(key, value).is_ok();
+            let is_sound =
+                |value: &[u8]| checksums.rows.candidates(key.revision).check_row(key, value).is_ok();
             let own = if key.revision.main >= self.rows.buffered_from() {
                 self.rows.buffered(key)?
             } else if is_sound(theirs) {

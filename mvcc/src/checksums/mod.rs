@@ -23,7 +23,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-pub(crate) use self::table::{RowSums, put_sums, take_sums};
+pub(crate) use self::table::{Candidates, RowSums, put_sums, take_sums};
 
 use self::records::RecordSums;
 use self::table::Place;
@@ -196,15 +196,6 @@ impl Checksums {
         Ok(Self { newest_records: Arc::new(newest_records), ..self.clone() })
     }
 
-    #[inline]
-    pub(crate) fn check_row(&self, key: RowKey, value: &[u8]) -> Result<()> {
-        #[cfg(feature = "mutants")]
-        if crate::mutant::active(crate::mutant::Mutant::LookupNotChecked) {
-            return Ok(());
-        }
-        if self.rows.contains(key.revision, row_sum(key, value)) { Ok(()) } else { Err(wrong_row(key)) }
-    }
-
     /// Whether the row was written with these bytes, if its checksum is known.
     pub(crate) fn matches(&self, key: RowKey, value: &[u8]) -> Option<bool> {
         let is_found = self.rows.contains(key.revision, row_sum(key, value));
@@ -226,6 +217,17 @@ impl Checksums {
     /// Begins the check of a scan that starts at `from`.
     pub(crate) fn sequence(&self, from: Revision) -> Sequence<'_> {
         Sequence { checksums: self, from, previous: None }
+    }
+}
+
+impl Candidates<'_> {
+    #[inline]
+    pub(crate) fn check_row(&self, key: RowKey, value: &[u8]) -> Result<()> {
+        #[cfg(feature = "mutants")]
+        if crate::mutant::active(crate::mutant::Mutant::LookupNotChecked) {
+            return Ok(());
+        }
+        if self.contain(row_sum(key, value)) { Ok(()) } else { Err(wrong_row(key)) }
     }
 }
 
@@ -266,7 +268,7 @@ impl Sequence<'_> {
     pub(crate) fn pass_damaged(&mut self, key: RowKey, value: &[u8]) -> bool {
         let rows = &self.checksums.rows;
         let next = self.previous.map_or(rows.first(), |(place, _)| rows.after(place));
-        let passes = next.is_some() && self.checksums.check_row(key, value).is_err();
+        let passes = next.is_some() && rows.candidates(key.revision).check_row(key, value).is_err();
         if passes {
             self.previous = next;
         }
@@ -350,19 +352,24 @@ impl Opening {
         compacted: i64,
         newest: i64,
     ) -> Result<Checksums> {
-        let checksums = Checksums { compacted, newest, ..self.checksums };
         if let Some(rows) = rows {
-            return Ok(Checksums { rows, ..checksums });
+            return Ok(Checksums { rows, compacted, newest, ..self.checksums });
         }
-        let (mut computed, mut scan) = (Checksums::default(), image.rows_from(Revision::default())?);
+        let (mut rows, mut scan) = (RowSums::default(), image.rows_from(Revision::default())?);
         while let Some((key, value)) = scan.next()? {
-            computed.add_row(key, value);
+            rows.push(key.revision, row_sum(key, value));
         }
+        self.finish_computed(rows, compacted, newest)
+    }
+
+    /// Completes the checksums with `rows` that were computed from the file, and checks their sum.
+    pub(crate) fn finish_computed(self, rows: RowSums, compacted: i64, newest: i64) -> Result<Checksums> {
+        let total = rows.total();
+        let checksums = Checksums { rows, compacted, newest, ..self.checksums };
         if !self.has_commit_checksum {
-            return Ok(Checksums { rows: computed.rows, totals: computed.totals, ..checksums });
+            return Ok(Checksums { totals: Totals { present: total, added: total }, ..checksums });
         }
-        checksums.check_total(computed.totals.present)?;
-        Ok(Checksums { rows: computed.rows, ..checksums })
+        checksums.check_total(total).map(|()| checksums)
     }
 }
 

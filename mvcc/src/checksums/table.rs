@@ -35,6 +35,26 @@ pub(crate) struct Place {
     at: usize,
 }
 
+/// The possible checksums of a row.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Candidates<'a> {
+    sums: &'a [u32],
+    probable: Option<&'a u32>,
+}
+
+impl Candidates<'_> {
+    /// Loads the probable checksum, so that this wait for memory overlaps with others.
+    #[inline]
+    pub(crate) fn touch(&self) {
+        std::hint::black_box(self.probable.copied());
+    }
+
+    #[inline]
+    pub(crate) fn contain(&self, sum: u32) -> bool {
+        self.probable == Some(&sum) || self.sums.contains(&sum)
+    }
+}
+
 impl RowSums {
     /// Adds the checksum of a row that is newer than all others.
     pub(crate) fn push(&mut self, revision: Revision, sum: u32) {
@@ -52,6 +72,16 @@ impl RowSums {
         }
     }
 
+    /// Adds the checksums of rows that are newer than all others.
+    pub(crate) fn append(&mut self, newer: Self) {
+        self.chunks.extend(newer.chunks);
+    }
+
+    /// The sum of all checksums, modulo 2^32.
+    pub(crate) fn total(&self) -> u32 {
+        self.chunks.iter().flat_map(|(_, chunk)| &chunk.sums).fold(0, |total, sum| total.wrapping_add(*sum))
+    }
+
     /// Removes the newest checksum.
     pub(crate) fn pop(&mut self) {
         let Some((_, chunk)) = self.chunks.last_mut() else { return };
@@ -66,19 +96,33 @@ impl RowSums {
     /// The block for a revision: its place, its first revision and its checksums.
     #[inline]
     fn block(&self, revision: Revision) -> Option<(Place, Revision, &[u32])> {
-        let chunk = self.chunks.partition_point(|(first, _)| *first <= revision).checked_sub(1)?;
+        // A comparison of two numbers needs no branch, which a random search would mispredict.
+        let number = |revision: Revision| (i128::from(revision.main) << 64).wrapping_add(revision.sub.into());
+        let wanted = number(revision);
+        let chunk = self.chunks.partition_point(|(first, _)| number(*first) <= wanted).checked_sub(1)?;
         let Chunk { firsts, sums } = &*self.chunks[chunk].1;
-        let block = firsts.partition_point(|first| *first <= revision).checked_sub(1)?;
+        let block = firsts.partition_point(|first| number(*first) <= wanted).checked_sub(1)?;
         let at = block * BLOCK;
         Some((Place { chunk, at }, firsts[block], &sums[at..sums.len().min(at + BLOCK)]))
+    }
+
+    /// The checksums among which that of the row at `revision` is.
+    #[inline]
+    pub(crate) fn candidates(&self, revision: Revision) -> Candidates<'_> {
+        let Some((_, first, sums)) = self.block(revision) else { return Candidates::default() };
+        // Most revisions that are not compacted have one row, or fill whole blocks.
+        let distance = if revision.main == first.main {
+            revision.sub.abs_diff(first.sub)
+        } else {
+            revision.main.abs_diff(first.main)
+        };
+        Candidates { sums, probable: sums.get(distance as usize).or(sums.first()) }
     }
 
     /// Whether `sum` is the checksum of the row at `revision`.
     #[inline]
     pub(crate) fn contains(&self, revision: Revision, sum: u32) -> bool {
-        let Some((_, first, sums)) = self.block(revision) else { return false };
-        // Most revisions that are not compacted have one row.
-        sums.get(revision.main.abs_diff(first.main) as usize) == Some(&sum) || sums.contains(&sum)
+        self.candidates(revision).contain(sum)
     }
 
     /// The possible places of a row. There are several if rows of a block have equal checksums.

@@ -43,6 +43,35 @@ fn common_len(a: &[u8], b: &[u8]) -> usize {
 }
 
 impl Keys {
+    /// A copy with room for `more` bytes.
+    pub(super) fn with_room(&self, more: usize) -> Self {
+        let mut bytes = Vec::with_capacity(self.bytes.len() + more);
+        bytes.extend_from_slice(&self.bytes);
+        Self {
+            bytes,
+            heads: SmallVec::from_slice(&self.heads),
+            ends: SmallVec::from_slice(&self.ends),
+            ..*self
+        }
+    }
+
+    /// Adds the highest string without its head. Only [`take`](Self::take) makes the list valid again.
+    pub(super) fn collect(&mut self, key: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.heads.push(0);
+        self.ends.push(u32::try_from(self.bytes.len()).expect("a node is shorter than 4 GiB"));
+    }
+
+    /// Moves the strings to a list without spare capacity. This list keeps its buffer.
+    pub(super) fn take(&mut self) -> Self {
+        self.rebuild_heads();
+        let taken = self.with_room(0);
+        self.bytes.clear();
+        self.heads.clear();
+        self.ends.clear();
+        taken
+    }
+
     pub(super) fn len(&self) -> usize {
         self.ends.len()
     }

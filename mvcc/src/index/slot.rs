@@ -61,8 +61,9 @@ pub(super) enum Slot {
 // These sizes determine the documented memory use per key; see the memory benchmark.
 const _: () = assert!(size_of::<Slot>() == 24 && size_of::<Change>() == 16);
 
-/// Number of bits for the sub revision and for the version in [`One`].
-const SUB_BITS: u32 = 16;
+/// Number of bits for the sub revision in a packed revision. They suffice for a bulk load of eight million keys.
+pub(super) const SUB_BITS: u32 = 23;
+/// Number of bits for the version in [`One`].
 const VERSION_BITS: u32 = 24;
 
 /// A put in 16 bytes.

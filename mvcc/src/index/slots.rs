@@ -6,16 +6,13 @@
 use smallvec::SmallVec;
 
 use super::keys::USUAL_LEN;
-use super::slot::{KeyMeta, Slot};
+use super::slot::{KeyMeta, SUB_BITS, Slot};
 use crate::Revision;
 
 /// The newest revision of an existing key, packed into eight bytes. 0 for a deleted key and for a revision that does
 /// not fit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Newest(u64);
-
-/// Number of bits for the sub revision.
-const SUB_BITS: u32 = 16;
 
 impl Newest {
     fn of(slot: &Slot) -> Self {
@@ -70,6 +67,13 @@ impl History<'_> {
 }
 
 impl Slots {
+    /// A copy with room for `more` histories.
+    pub(super) fn with_room(&self, more: usize) -> Self {
+        let mut all = Vec::with_capacity(self.all.len() + more);
+        all.extend_from_slice(&self.all);
+        Self { newest: SmallVec::from_slice(&self.newest), all }
+    }
+
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.newest.len()
@@ -154,7 +158,7 @@ mod tests {
     #[test]
     fn revisions_that_do_not_fit_are_found_in_the_history() {
         for (main, sub) in
-            [(2, 0), (2, 65_535), (2, 65_536), ((1 << 48) - 1, 1), (1 << 48, 1), (i64::MAX, u32::MAX)]
+            [(2, 0), (2, (1 << 23) - 1), (2, 1 << 23), ((1 << 41) - 1, 1), (1 << 41, 1), (i64::MAX, u32::MAX)]
         {
             let mut slots = Slots::default();
             slots.push(Slot::put(main, 1, Revision32 { main, sub }));

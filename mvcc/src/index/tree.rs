@@ -47,7 +47,7 @@ pub(super) struct Leaf {
 /// Invariants: the three lists have the same length, which is at least one. `live[i]` is the number of existing keys
 /// below `nodes[i]`. Every key below `nodes[i]` is at or above `separators[i]` and below `separators[i + 1]`; the
 /// first child may also contain lower keys.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Inner {
     separators: Keys,
     live: Vec<u64>,
@@ -55,6 +55,19 @@ pub(super) struct Inner {
     nodes: SmallVec<[Arc<Node>; USUAL_LEN]>,
     /// See [`Node::last_deletion`].
     last_deletion: i64,
+}
+
+impl Clone for Inner {
+    fn clone(&self) -> Self {
+        // Reads of the reference counts wait for memory together. Their increments would wait one by one.
+        std::hint::black_box(self.nodes.iter().map(Arc::strong_count).max());
+        Self {
+            separators: self.separators.with_room(0),
+            live: self.live.clone(),
+            nodes: self.nodes.clone(),
+            ..*self
+        }
+    }
 }
 
 impl Default for Node {
@@ -233,6 +246,7 @@ impl Node {
     ) -> ControlFlow<()> {
         match self {
             Self::Leaf(leaf) => {
+                leaf.slots.touch();
                 for i in leaf.keys.lower_bound(start)..leaf.slots.len() {
                     let key = leaf.keys.get(i);
                     if end.is_some_and(|end| key >= end) {
@@ -318,6 +332,15 @@ fn upsert_below(
     key: &[u8],
     change: impl FnOnce(Option<&mut Slot>) -> Option<Slot>,
 ) -> Inserted {
+    // A plain copy of a shared leaf would be reallocated for a new key.
+    if let Node::Leaf(leaf) = &**node
+        && Arc::strong_count(node) > 1
+    {
+        let new = usize::from(leaf.keys.search(key).is_err());
+        let copy =
+            Leaf { keys: leaf.keys.with_room(new * key.len()), slots: leaf.slots.with_room(new), ..*leaf };
+        *node = Arc::new(Node::Leaf(copy));
+    }
     match make_mut(node) {
         Node::Leaf(leaf) => leaf.upsert(key, change),
         Node::Inner(inner) => {
@@ -580,16 +603,23 @@ impl Builder {
             self.finish_leaf();
         }
         self.leaf.last_deletion = self.leaf.last_deletion.max(slot.deletion());
-        self.leaf.keys.push(key);
+        if self.leaf.slots.is_empty() {
+            self.leaf.slots = self.leaf.slots.with_room(WIDTH_BUILT);
+        }
+        self.leaf.keys.collect(key);
         self.leaf.slots.push(slot);
     }
 
     fn finish_leaf(&mut self) {
-        let mut leaf = std::mem::take(&mut self.leaf);
-        if leaf.slots.is_empty() {
+        let Leaf { keys, slots, last_deletion } = &mut self.leaf;
+        if slots.is_empty() {
             return;
         }
-        leaf.keys.shrink();
+        let mut leaf = Leaf {
+            keys: keys.take(),
+            slots: std::mem::take(slots),
+            last_deletion: std::mem::take(last_deletion),
+        };
         leaf.slots.shrink();
         self.done.push((leaf.keys.get(0).to_vec(), Arc::new(Node::Leaf(leaf))));
     }
