@@ -28,15 +28,20 @@ pub struct Entry {
 
 impl Entry {
     pub(crate) fn decode(row: &Bytes) -> Result<Self> {
+        Self::decode_with(row, |part| row.slice_ref(part))
+    }
+
+    #[inline]
+    fn decode_with(row: &[u8], share: impl Fn(&[u8]) -> Bytes) -> Result<Self> {
         let kv = KeyValueRef::decode(row).map_err(|error| Error::Damaged(Arc::new(error)))?;
         let deadline = Duration::from_millis(kv.lease.cast_unsigned());
         Ok(Self {
-            key: row.slice_ref(kv.key),
-            value: row.slice_ref(kv.value),
+            key: share(kv.key),
+            value: share(kv.value),
             revision: kv.mod_revision.cast_unsigned(),
             create_revision: kv.create_revision.cast_unsigned(),
             version: kv.version.cast_unsigned(),
-            expires: UNIX_EPOCH.checked_add(deadline).filter(|_| kv.lease != 0),
+            expires: if kv.lease == 0 { None } else { UNIX_EPOCH.checked_add(deadline) },
         })
     }
 
@@ -51,7 +56,11 @@ impl Entry {
     }
 
     pub(crate) fn decode_all(rows: &mvcc::Rows) -> Result<Vec<Self>> {
-        (0..).map_while(|n| rows.get(n)).map(|row| Self::decode(&row)).collect()
+        let mut entries = Vec::with_capacity(rows.len());
+        for row in rows.iter() {
+            entries.push(Self::decode_with(row, |part| rows.share(part))?);
+        }
+        Ok(entries)
     }
 }
 

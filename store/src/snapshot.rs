@@ -2,18 +2,19 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::iter::FusedIterator;
+use std::iter::{FusedIterator, Take};
 use std::time::Duration;
 
-use stanchion_mvcc::{RangeOptions, ReadTxn, SortOrder};
+use stanchion_mvcc::{ReadTxn, SortOrder};
 
 use crate::deadlines::Schedule;
 use crate::keys::successor;
 use crate::{Entry, Error, Keys, Result};
 
-/// Maximum bytes that a [`Range`] reads at once in addition to one entry, and the maximum number of these entries.
-const PAGE_BYTES: usize = 1 << 20;
-const PAGE_ENTRIES: usize = 16_384;
+/// Maximum number of entries that a [`Range`] reads at once. Their waits for memory overlap.
+const MOST_ENTRIES: usize = 128;
+/// It reads fewer if they have more than this many bytes on average.
+const ENTRY_BYTES: usize = 1024;
 
 /// The contents of a store at one revision. Later writes, expiries and compactions do not change it.
 ///
@@ -69,15 +70,11 @@ impl Snapshot {
         Ok(stored - expired.filter(|key| keys.contains(key)).count())
     }
 
-    /// Reads the first entries of a range, up to [`PAGE_BYTES`]. Also returns whether more follow.
-    fn page(&self, keys: &Keys, options: &RangeOptions) -> Result<(Vec<Entry>, bool)> {
-        let (mut page, deferred) =
-            self.view.range_within(keys.range(), options, PAGE_BYTES).map_err(Error::of)?;
-        if let Some(mut deferred) = deferred {
-            page.rows = deferred.read(&self.view, PAGE_BYTES).map_err(Error::of)?;
-            page.more |= !deferred.is_empty();
-        }
-        Ok((Entry::decode_all(&page.rows)?, page.more))
+    /// Reads up to `limit` entries from one end of a range. Also returns whether more follow.
+    fn page(&self, keys: &Keys, order: SortOrder, limit: usize) -> Result<(Vec<Entry>, bool)> {
+        let page = self.view.page(keys.range(), self.revision, order, limit, limit * ENTRY_BYTES);
+        let (rows, more) = page.map_err(Error::of)?;
+        Ok((Entry::decode_all(&rows)?, more))
     }
 
     /// Converts a revision from the oldest one up to that of this snapshot. 0 stands for the first one, the empty store.
@@ -111,56 +108,62 @@ impl fmt::Debug for Range {
 }
 
 impl Range {
-    fn pop_shown(&mut self, sort_order: SortOrder) -> Result<Option<Entry>> {
-        loop {
-            match self.pop(sort_order)? {
-                Some(entry) if !self.snapshot.shows(&entry) => {}
-                entry => return Ok(entry),
-            }
+    /// Like [`Iterator::take`], but reads the entries together, which is faster.
+    pub fn take(self, entries: usize) -> Take<Self> {
+        Iterator::take(Self { limit: entries.clamp(1, MOST_ENTRIES), ..self }, entries)
+    }
+
+    /// The page at the end from which `order` reads, and the other one.
+    #[inline]
+    fn pages(&mut self, order: SortOrder) -> (&mut VecDeque<Entry>, &mut VecDeque<Entry>) {
+        match order {
+            SortOrder::Descend => (&mut self.back, &mut self.front),
+            _ => (&mut self.front, &mut self.back),
         }
     }
 
-    fn pop(&mut self, sort_order: SortOrder) -> Result<Option<Entry>> {
-        let is_backward = sort_order == SortOrder::Descend;
-        let (near, far) =
-            if is_backward { (&mut self.back, &mut self.front) } else { (&mut self.front, &mut self.back) };
-        let Some(mut keys) = self.unread.take_if(|_| near.is_empty()) else {
-            return Ok(near.pop_front().or_else(|| far.pop_back()));
-        };
-        let options = RangeOptions {
-            revision: self.snapshot.revision,
-            limit: self.limit,
-            sort_order,
-            ..RangeOptions::default()
-        };
-        let (entries, more) = self.snapshot.page(&keys, &options).inspect_err(|_| far.clear())?;
-        if let Some(last) = entries.last().filter(|_| more) {
-            if is_backward {
-                keys.end = Some(last.key.to_vec())
-            } else {
-                keys.start = successor(&last.key)
+    #[inline]
+    fn pop(&mut self, order: SortOrder) -> Option<Result<Entry>> {
+        while self.pages(order).0.is_empty()
+            && let Some(keys) = self.unread.take()
+        {
+            if let Err(error) = self.read_page(keys, order) {
+                self.pages(order).1.clear();
+                return Some(Err(error));
             }
-            self.unread = Some(keys);
-            let average = entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum::<usize>()
-                / entries.len();
-            self.limit = (PAGE_BYTES / average.max(1)).clamp(1, PAGE_ENTRIES.min(4 * self.limit));
         }
-        *near = entries.into();
-        Ok(near.pop_front().or_else(|| far.pop_back()))
+        let (near, far) = self.pages(order);
+        near.pop_front().or_else(|| far.pop_back()).map(Ok)
+    }
+
+    fn read_page(&mut self, mut keys: Keys, order: SortOrder) -> Result<()> {
+        let (mut entries, more) = self.snapshot.page(&keys, order, self.limit)?;
+        if let Some(last) = entries.last().filter(|_| more) {
+            match order {
+                SortOrder::Descend => keys.end = Some(last.key.to_vec()),
+                _ => keys.start = successor(&last.key),
+            }
+            (self.unread, self.limit) = (Some(keys), MOST_ENTRIES.min(4 * self.limit));
+        }
+        entries.retain(|entry| self.snapshot.shows(entry));
+        *self.pages(order).0 = entries.into();
+        Ok(())
     }
 }
 
 impl Iterator for Range {
     type Item = Result<Entry>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        self.pop_shown(SortOrder::None).transpose()
+        self.pop(SortOrder::Ascend)
     }
 }
 
 impl DoubleEndedIterator for Range {
+    #[inline]
     fn next_back(&mut self) -> Option<Self::Item> {
-        self.pop_shown(SortOrder::Descend).transpose()
+        self.pop(SortOrder::Descend)
     }
 }
 
