@@ -176,6 +176,18 @@ impl Db {
     pub fn shrink_step(&self, max_pages: u64) -> Result<ShrinkReport> {
         self.begin_write()?.shrink(max_pages.clamp(MIN_STEP, u32::MAX.into()))
     }
+
+    /// Makes the next [shrink steps](Self::shrink_step) visit all leaves, even if few pages are free. They then merge the leaves
+    /// that scattered deletions have left half empty.
+    ///
+    /// # Errors
+    /// Those of [`Db::begin_write`].
+    pub fn restart_shrinking(&self) -> Result<()> {
+        let mut tx = self.begin_write()?;
+        let pass = Pass { position: Position::new(), mark: tx.space(MIN_STEP).mark, moved: 0 };
+        tx.writer_mut().shrink = Progress { pass: Some(pass), ..Progress::default() };
+        Ok(())
+    }
 }
 
 impl WriteTx {

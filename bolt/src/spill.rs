@@ -56,7 +56,8 @@ impl<'s, 'w> Spill<'s, 'w> {
     fn node(&mut self, id: NodeId, above: &mut Vec<Inode>) -> Result<()> {
         self.ahead.step(&self.memory.snapshot, &self.tree.nodes);
         let node = &mut self.tree.nodes[id as usize];
-        self.freed.extend(node.old.take());
+        let old = node.old.take();
+        self.freed.extend(old);
         let is_leaf = node.is_leaf;
         let inodes = if is_leaf {
             if let Some(leaf) = node.overlay()
@@ -78,9 +79,39 @@ impl<'s, 'w> Spill<'s, 'w> {
         if !is_leaf && inodes.is_empty() {
             return Err(Error::corrupt(0, "a branch has lost all its children"));
         }
-        self.parts(is_leaf, &inodes, above)?;
+        if is_leaf && self.tree.isolates_large && !inodes.is_empty() {
+            self.isolating(&inodes, old, above)?;
+        } else {
+            self.parts(is_leaf, &inodes, above)?;
+        }
         self.memory.spare.give(is_leaf, inodes);
         Ok(())
+    }
+
+    /// Writes elements into leaves of one page or one element. `old` was freed last. It stays if it is one of the latter.
+    fn isolating(&mut self, mut inodes: &[Inode], old: Option<Run>, above: &mut Vec<Inode>) -> Result<()> {
+        let page_size = self.out.page_size();
+        while !inodes.is_empty() {
+            let part;
+            (part, inodes) = inodes.split_at(self.tree.fitting(inodes, page_size));
+            match (old, part) {
+                (Some(run), [only]) if self.has_only(run, only)? => {
+                    assert_eq!(self.freed.pop(), old, "writing a leaf frees no other page");
+                    above.push(Inode::branch(only.key, run.start));
+                }
+                _ => self.parts(true, part, above)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `inode` is the only element of a stored leaf, and unchanged.
+    fn has_only(&self, run: Run, inode: &Inode) -> Result<bool> {
+        let page = self.memory.snapshot.page(run.start)?;
+        let is_at = |span: Span, part| span.position == page.position(part);
+        Ok(page.is_leaf()
+            && page.len() == 1
+            && page.leaf(0).map(|only| is_at(inode.key, only.key) && is_at(inode.value, only.value))?)
     }
 
     /// Writes the opened children of a branch. Also writes the branch itself if its keys are unchanged.

@@ -59,6 +59,8 @@ pub(crate) struct Tree {
     rightmost: NodeId,
     /// The leaf of the last search and the bounds of its keys. The next key is often in the same leaf.
     recent: Option<(NodeId, Bounds)>,
+    /// See [`BucketMut::isolate_large_values`](crate::BucketMut::isolate_large_values).
+    pub(crate) isolates_large: bool,
 }
 
 impl Tree {
@@ -75,6 +77,7 @@ impl Tree {
             fill_percent: DEFAULT_FILL_PERCENT,
             rightmost: NONE,
             recent: None,
+            isolates_large: false,
         }
     }
 
@@ -266,6 +269,10 @@ impl Tree {
                 break;
             }
             let left = index.saturating_sub(1);
+            if self.is_isolated(at, left, memory)? || self.is_isolated(at, left + 1, memory)? {
+                index += 1;
+                continue;
+            }
             self.merge(at, left, memory, freed)?;
             index = left;
             if !self.underfilled(self.node(at).child(left), memory)? {
@@ -273,6 +280,16 @@ impl Tree {
             }
         }
         Ok(())
+    }
+
+    /// Whether a child is stored as a leaf of several pages with one element, and is not empty now. A merge would copy that element.
+    fn is_isolated(&self, at: NodeId, index: usize, memory: &Memory) -> Result<bool> {
+        let stored = match self.node(at).child(index) {
+            NONE => Some(self.node(at).child_page(memory, index)),
+            child => self.node(child).old.filter(|_| self.node(child).len() > 0).map(|run| run.start),
+        };
+        let Some(page) = stored.map(|id| memory.snapshot.page(id)).transpose()? else { return Ok(false) };
+        Ok(page.is_leaf() && page.len() == 1 && page.pages() > 1)
     }
 
     /// Appends child `left + 1` to child `left`.
@@ -318,10 +335,35 @@ impl Tree {
         Ok(inodes.iter().all(|i| i.flags & BUCKET_FLAG == 0).then_some(inodes))
     }
 
+    /// Number of elements for the next leaf, if only a single one may exceed a page.
+    pub(crate) fn fitting(&self, inodes: &[Inode], page_size: usize) -> usize {
+        let within = |limit: usize| {
+            let mut size = HEADER_SIZE;
+            inodes
+                .iter()
+                .take(MAX_KEYS_PER_PAGE)
+                .take_while(|inode| {
+                    size += inode.size();
+                    size <= limit
+                })
+                .count()
+        };
+        if within(page_size) == inodes.len() {
+            inodes.len()
+        } else {
+            within(filled(page_size, self.fill_percent)).max(1)
+        }
+    }
+
     /// Numbers of elements in the pages into which a node is split.
     pub(crate) fn split(&self, inodes: &[Inode], page_size: usize) -> Vec<usize> {
         split(inodes.len(), |i| inodes[i].size(), page_size, self.fill_percent)
     }
+}
+
+/// Bytes of a page that is filled up to the fraction `fill`.
+fn filled(page_size: usize, fill: f64) -> usize {
+    (page_size as f64 * fill.clamp(0.1, 1.0)) as usize
 }
 
 /// Whether `len` elements fit into one page. `size` is their encoded size including the header.
@@ -332,7 +374,7 @@ pub(crate) fn fits_page(len: usize, size: usize, page_size: usize) -> bool {
 /// Splits elements into pages. Each page is filled up to the fraction `fill`; elements that fit into one page are not
 /// split. Returns the number of elements per page.
 pub(crate) fn split(len: usize, size: impl Fn(usize) -> usize, page_size: usize, fill: f64) -> Vec<usize> {
-    let threshold = (page_size as f64 * fill.clamp(0.1, 1.0)) as usize;
+    let threshold = filled(page_size, fill);
     let mut left = HEADER_SIZE + (0..len).map(&size).sum::<usize>();
     let mut parts = Vec::new();
     let mut start = 0;

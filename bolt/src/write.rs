@@ -347,6 +347,12 @@ impl<'tx> BucketMut<'tx> {
         self.tx.trees[self.tree].fill_percent = fill;
     }
 
+    /// Lets entries share a leaf only if they fit into one page, in this transaction. Changes of its neighbours then do not copy a
+    /// large value, but the rest of its last page stays unused. By default, a leaf has at least two entries, as in bbolt.
+    pub fn isolate_large_values(&mut self) {
+        self.tx.trees[self.tree].isolates_large = true;
+    }
+
     /// Read-only access to the same bucket.
     #[must_use]
     pub fn as_bucket(&self) -> Bucket<'_> {

@@ -6,6 +6,7 @@ mod any_order;
 mod crash;
 mod cursors;
 mod errors;
+mod large_values;
 mod model;
 mod ops;
 #[path = "../../../libs/disk/tests/it/seeds.rs"]
