@@ -92,6 +92,8 @@ pub(crate) struct FileOptions {
 #[derive(Debug)]
 pub(crate) struct File {
     db: Db,
+    /// See [`StoreSettings::isolate_large_rows`](crate::StoreSettings::isolate_large_rows).
+    pub(crate) isolates_large_rows: bool,
     pub(crate) reports: Arc<Reports>,
 }
 
@@ -126,7 +128,11 @@ impl File {
         bolt.no_sync = !options.sync;
         bolt.lock_timeout = options.lock_timeout;
         bolt.defer_free_pages = options.defer_free_pages;
-        let file = Self { db: Db::open(disk, path, bolt).map_err(fault(path))?, reports: Arc::default() };
+        let file = Self {
+            db: Db::open(disk, path, bolt).map_err(fault(path))?,
+            isolates_large_rows: false,
+            reports: Arc::default(),
+        };
         if !options.read_only {
             file.create_buckets()?;
         }
@@ -176,6 +182,10 @@ impl File {
     /// Finds the free pages if that was deferred; see [`Db::find_free_pages`]. Returns false if `go_on` did.
     pub(crate) fn find_free_pages(&self, go_on: &mut dyn FnMut() -> bool) -> Result<bool, FileError> {
         self.db.find_free_pages(go_on).map_err(fault(self.db.path()))
+    }
+
+    pub(crate) fn restart_shrinking(&self) -> Result<(), FileError> {
+        self.db.restart_shrinking().map_err(fault(self.db.path()))
     }
 
     /// Performs one shrink step of limited size.
@@ -424,6 +434,9 @@ impl FileTxn<'_> {
         let path = self.file.db.path();
         let mut bucket = self.tx.bucket_mut(Table::Key.name()).map_err(fault(path))?;
         bucket.set_fill_percent(ROWS_FILL);
+        if self.file.isolates_large_rows {
+            bucket.isolate_large_values();
+        }
         Ok(RowsMut { bucket, path })
     }
 

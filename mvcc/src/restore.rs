@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::checksums::{RowSums, row_sum};
+use crate::checksums::{NewSums, RowSums, row_sum};
 use crate::file::Image;
 use crate::index::stored::StoredChange;
 use crate::index::{Change, IndexBuilder};
@@ -187,10 +187,10 @@ fn read_segment(
     (from, to): (i64, i64),
     pivots: &[Vec<u8>],
     has_sums: bool,
-) -> Result<(Vec<Notes>, RowSums)> {
+) -> Result<(Vec<Notes>, NewSums)> {
     let mut parts: Vec<Notes> = (0..=pivots.len()).map(|_| Notes::default()).collect();
     let prefixes: Vec<u64> = pivots.iter().map(|pivot| prefix(pivot)).collect();
-    let mut sums = RowSums::default();
+    let mut sums = NewSums::default();
     image.rows_from(Revision::new(from, 0))?.visit_until(to - 1, |row, value| {
         if has_sums {
             sums.push(row.revision, row_sum(row, value));

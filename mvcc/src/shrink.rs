@@ -20,6 +20,14 @@ pub struct ShrinkStep {
 }
 
 impl Store {
+    /// Makes the next [shrink steps](Self::shrink_step) merge half-empty pages, even if few pages are free.
+    ///
+    /// # Errors
+    /// An error of the file.
+    pub fn restart_shrinking(&self) -> Result<()> {
+        Ok(self.file.restart_shrinking()?)
+    }
+
     /// Performs one shrink step, which moves at most about `pages` pages (useful values are 64 to 1024). The step is a
     /// commit of its own that does not change the contents, so a power cut does no harm. Reads and write transactions
     /// continue meanwhile; commits and compaction steps wait.

@@ -84,6 +84,9 @@ pub struct StoreSettings {
     /// nothing. The checksums take 4 bytes of memory per row. Without a checkpoint, the store computes them from the whole
     /// file when it opens.
     pub checksums: Option<DamageHandler>,
+    /// Let rows share a leaf only if they fit into one page. Commits and compactions then copy no large rows, and need no
+    /// consecutive free pages for them. By default, a leaf has at least two rows, as in etcd.
+    pub isolate_large_rows: bool,
 }
 
 impl From<StoreOptions> for StoreSettings {
@@ -243,7 +246,8 @@ impl Store {
         if let Some(checkpoint) = &options.checkpoint {
             Checkpoints::check_path(checkpoint, path)?;
         }
-        let file = File::open(disk.clone(), path, &file_options)?;
+        let mut file = File::open(disk.clone(), path, &file_options)?;
+        file.isolates_large_rows = settings.isolate_large_rows;
         let disk = anchor(disk, options.checkpoint.as_deref().unwrap_or(path));
         let image = Arc::new(file.image()?);
         let opening = settings.checksums.as_ref().map(|_| begin_check(&image)).transpose()?;

@@ -23,7 +23,7 @@ use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
-pub(crate) use self::table::{Candidates, RowSums, put_sums, take_sums};
+pub(crate) use self::table::{Candidates, NewSums, RowSums, put_sums, take_sums};
 
 use self::records::RecordSums;
 use self::table::Place;

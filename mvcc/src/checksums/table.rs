@@ -21,6 +21,34 @@ struct Chunk {
     sums: Vec<u32>,
 }
 
+impl Chunk {
+    #[inline]
+    fn push(&mut self, revision: Revision, sum: u32) {
+        if self.sums.len().is_multiple_of(BLOCK) {
+            self.firsts.push(revision);
+        }
+        self.sums.push(sum);
+        if self.sums.len() == CHUNK {
+            self.firsts.shrink_to_fit();
+            self.sums.shrink_to_fit();
+        }
+    }
+}
+
+/// Checksums for [`RowSums::append`]. No snapshot shares them, so adding one takes no atomic operation.
+#[derive(Debug, Default)]
+pub(crate) struct NewSums(Vec<Chunk>);
+
+impl NewSums {
+    #[inline]
+    pub(crate) fn push(&mut self, revision: Revision, sum: u32) {
+        match self.0.last_mut().filter(|chunk| chunk.sums.len() < CHUNK) {
+            Some(chunk) => chunk.push(revision, sum),
+            None => self.0.push(Chunk { firsts: vec![revision], sums: vec![sum] }),
+        }
+    }
+}
+
 /// The checksums of rows. A clone shares the chunks, and is an immutable snapshot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RowSums {
@@ -61,20 +89,12 @@ impl RowSums {
         if self.chunks.last().is_none_or(|(_, chunk)| chunk.sums.len() == CHUNK) {
             self.chunks.push((revision, Arc::default()));
         }
-        let chunk = Arc::make_mut(&mut self.chunks.last_mut().expect("a chunk was pushed").1);
-        if chunk.sums.len().is_multiple_of(BLOCK) {
-            chunk.firsts.push(revision);
-        }
-        chunk.sums.push(sum);
-        if chunk.sums.len() == CHUNK {
-            chunk.firsts.shrink_to_fit();
-            chunk.sums.shrink_to_fit();
-        }
+        Arc::make_mut(&mut self.chunks.last_mut().expect("a chunk was pushed").1).push(revision, sum);
     }
 
     /// Adds the checksums of rows that are newer than all others.
-    pub(crate) fn append(&mut self, newer: Self) {
-        self.chunks.extend(newer.chunks);
+    pub(crate) fn append(&mut self, newer: NewSums) {
+        self.chunks.extend(newer.0.into_iter().map(|chunk| (chunk.firsts[0], Arc::new(chunk))));
     }
 
     /// The sum of all checksums, modulo 2^32.
