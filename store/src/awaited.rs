@@ -48,7 +48,7 @@ fn oneshot<T: Send>() -> (impl FnOnce(T) + Send, impl Future<Output = T> + Send)
 
 /// Writes for async code. They block no thread of the runtime, and concurrent ones share their syncs.
 ///
-/// A write begins when its future is first polled. Dropping the future after that does not cancel it.
+/// A write is queued when its future is first polled. Dropping the future cancels it only until its transaction begins.
 impl Store {
     /// Like [`put`](Self::put).
     ///
@@ -107,7 +107,7 @@ impl Store {
     }
 
     /// Like [`update_when`](Self::update_when), with `work` on a thread of the store. Dropping the future ends the wait, but a run
-    /// of `work` that was already queued can still take effect.
+    /// of `work` that has begun can still take effect.
     ///
     /// # Errors
     /// Those of `update_when`.
@@ -117,8 +117,13 @@ impl Store {
     ) -> Result<T, E> {
         loop {
             let (send, receive) = oneshot();
+            let awaiting = Arc::new(());
+            let awaited = Arc::downgrade(&awaiting);
             self.submit(Box::new(move |engine| {
-                let ended = catch_unwind(AssertUnwindSafe(|| Transaction::run(engine, &mut work)));
+                let unless_cancelled = |txn: &mut Transaction<'_>| {
+                    if awaited.strong_count() > 0 { work(txn) } else { Ok(Poll::Pending) }
+                };
+                let ended = catch_unwind(AssertUnwindSafe(|| Transaction::run(engine, unless_cancelled)));
                 Box::new(move |engine| {
                     let durable = ended.map(|ended| match &ended {
                         Ok((Poll::Ready(_), ticket)) => engine.make_durable(ticket).and(ended),

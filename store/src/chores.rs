@@ -28,6 +28,8 @@ pub(crate) struct Chores {
     /// Used bytes of the file after the last compaction.
     compacted_size: u64,
     is_shrinking: bool,
+    /// Whether half-empty pages were merged after the last compaction.
+    is_packed: bool,
     history: HistorySize,
     pub(crate) space: Space,
 }
@@ -45,6 +47,7 @@ impl Chores {
         Ok(Self {
             compacted_size,
             is_shrinking: is_sparse(file, len),
+            is_packed: false,
             history: HistorySize::default(),
             space,
         })
@@ -75,14 +78,14 @@ impl Chores {
         if let Some(revision) = self.compaction_due(engine) {
             return file.compact(revision).map(|()| true).map_err(Error::of);
         }
-        Ok(self.limit_step(engine, free).map_err(Error::of)? || self.shrink_step(file)?)
+        Ok(self.limit_step(engine, free).map_err(Error::of)? || self.shrink_step(file, STEP_PAGES)?)
     }
 
     /// Continues a compaction. The rows that it copies take only a part of the `free` bytes.
     fn compaction_step(&mut self, engine: &Engine, free: u64) -> mvcc::Result<()> {
         let file = &engine.file;
         if let CompactionStep::Finished(_) = file.compaction_step_within(STEP_ROWS, free / 16)? {
-            self.compacted_size = file.size_in_use();
+            (self.compacted_size, self.is_packed) = (file.size_in_use(), false);
             // The file stops being sparse some steps before its end is truncated.
             self.is_shrinking |= is_sparse(file, file.size());
             engine.peak_keys.store(file.indexed_key_count() as u64, Relaxed);
@@ -116,11 +119,11 @@ impl Chores {
             .map_or(Ok(false), |revision| file.compact(revision).map(|()| true))
     }
 
-    fn shrink_step(&mut self, file: &mvcc::Store) -> Result<bool> {
+    fn shrink_step(&mut self, file: &mvcc::Store, pages: u64) -> Result<bool> {
         if !self.is_shrinking {
             return Ok(false);
         }
-        let step = file.shrink_step(STEP_PAGES).map_err(Error::of)?;
+        let step = file.shrink_step(pages).map_err(Error::of)?;
         self.space.truncated(step.file_size);
         self.is_shrinking = !step.done;
         if step.done {
@@ -129,7 +132,19 @@ impl Chores {
         Ok(!step.done && !step.waits_for_readers)
     }
 
-    /// Removes history for a write of `bytes` on a full disk. Returns false if the history is too small to help.
+    /// Merges half-empty pages, which new rows cannot use. Returns false if that was done already.
+    fn pack(&mut self, file: &mvcc::Store) -> Result<bool> {
+        if self.is_packed {
+            return Ok(false);
+        }
+        file.restart_shrinking().map_err(Error::of)?;
+        (self.is_shrinking, self.is_packed) = (true, true);
+        let pages = space::reserve(file) / 4 / u64::from(stanchion_bolt::Options::default().page_size);
+        while self.shrink_step(file, pages)? {}
+        Ok(true)
+    }
+
+    /// Removes history for a write of `bytes` on a full disk, or else merges pages. Returns false if neither can help.
     pub(crate) fn make_room(&mut self, engine: &Engine, bytes: u64) -> Result<bool> {
         let file = &engine.file;
         if !file.is_compacting() {
@@ -139,7 +154,7 @@ impl Chores {
                 self.space.free(file)?.and_then(|free| space::needed(file, bytes).checked_sub(free));
             let lacking = lacking.map_or(bytes, |lacking| lacking.min(bytes));
             let Some(spare) = self.history.bytes.checked_sub(lacking.max(space::STEP_BYTES)) else {
-                return Ok(false);
+                return self.pack(file);
             };
             self.compact_to(file, spare / 2).map_err(Error::of)?;
         }

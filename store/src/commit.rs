@@ -41,6 +41,8 @@ impl Ticket {
 #[derive(Debug, Default)]
 pub(crate) struct Newest {
     pub(crate) deadlines: Deadlines,
+    /// No later revision has deleted expired keys.
+    pub(crate) last_expiry: i64,
     /// Bytes of the rows that wait for a commit.
     pending_bytes: u64,
     loss: Loss,

@@ -77,8 +77,10 @@ impl Engine {
         check_owner(&options.disk, path)?;
         let read_only = options.is_read_only;
         // The call that finds damage returns it, so the handler has nothing to do.
-        let settings = StoreSettings::from(StoreOptions { read_only, ..StoreOptions::default() })
+        let mut settings = StoreSettings::from(StoreOptions { read_only, ..StoreOptions::default() })
             .with_checksums(DamageHandler::new(|_| {}));
+        // The reserve has no room for copies of large values.
+        settings.isolate_large_rows = true;
         let (file, found) =
             mvcc::Store::open_with(options.disk.clone(), path, &settings).map_err(Error::of)?;
         let is_new = match file.read().record(Table::Meta, MARK.0).map_err(Error::of)? {
@@ -165,7 +167,7 @@ impl Engine {
                 let Some(left) = room.checked_sub((key.len() + ROW_OVERHEAD) as u64) else { break };
                 room = left;
             }
-            newest.end(txn);
+            newest.last_expiry = newest.end(txn).revision;
             // The caller may drop its transaction. The thread then commits the deletions.
             self.progress.lock().has_news = true;
             self.changed.notify_all();
@@ -177,7 +179,8 @@ impl Engine {
     pub(crate) fn expire(&self) -> Result<Option<Duration>> {
         let writer = self.lock_writer()?;
         let newest = self.newest.lock();
-        let (next, ticket) = (newest.deadlines.schedule.next(), newest.ticket(self.file.revision()));
+        let (next, ticket) =
+            (newest.deadlines.schedule.next(), newest.ticket(newest.last_expiry.min(self.file.revision())));
         drop((newest, writer));
         self.make_durable(&ticket).map(|_| next)
     }

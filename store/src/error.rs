@@ -50,7 +50,7 @@ pub enum Error {
     #[error("this thread has a transaction open; use it, or commit or drop it first")]
     TransactionOpen,
     /// The store has been dropped or is read-only, and the watcher has returned all its events.
-    #[error("the store is closed")]
+    #[error("the store is closed or read-only")]
     Closed,
     /// Another store has the file open, in this process or another one.
     #[error(

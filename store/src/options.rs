@@ -56,7 +56,8 @@ impl Options {
     /// Above the limit, the store's thread removes the oldest revisions until half of it is left. It tolerates at least 1 MiB, or
     /// a sixteenth of the used part of the file.
     ///
-    /// Watchers read the history, so leave room for several of the largest transactions.
+    /// Watchers read the history, so leave room for several commits. One commit has all concurrent writes, or all keys that
+    /// expire together. If it exceeds the limit, even a waiting watcher can get [`Error::Compacted`](crate::Error::Compacted).
     pub fn history_bytes(self, bytes: u64) -> Self {
         Self { history_bytes: bytes, ..self }
     }

@@ -36,10 +36,14 @@ fn start<F: Future>(future: F) -> Pin<Box<F>> {
     future
 }
 
-/// Keeps the thread for awaited writes busy until the result is dropped.
-fn occupy(store: &Store) -> mpsc::Sender<()> {
-    let (sender, dropped) = mpsc::channel();
-    drop(start(store.update_async(move |_| Ok::<_, Error>(dropped.recv()))));
+/// Begins a write that has a handle of the store, and drops its future. The write ends when the result is dropped.
+fn occupy(store: &Store) -> mpsc::SyncSender<()> {
+    let ((sender, messages), handle) = (mpsc::sync_channel(0), store.clone());
+    let _future = start(store.update_async(move |txn| {
+        messages.iter().for_each(drop);
+        txn.put("begun", handle.revision().to_string())
+    }));
+    sender.send(()).unwrap();
     sender
 }
 
@@ -76,18 +80,17 @@ fn tasks_of_one_thread_share_their_syncs() {
     let busy = occupy(&store);
     let puts: Vec<_> = (0..100).map(|n| start(store.put_async([n], ""))).collect();
     drop(busy);
-    assert!(puts.into_iter().map(|put| block_on(put).unwrap()).eq(2..102));
-    assert_eq!(open(&disk.after_power_cut(1)).revision(), 101);
+    assert!(puts.into_iter().map(|put| block_on(put).unwrap()).eq(3..103));
+    assert_eq!(open(&disk.after_power_cut(1)).revision(), 102);
     let syncs = disk.elapsed_nanos() - before;
-    assert!(syncs < 100, "{syncs}");
+    assert_eq!(syncs, 4, "two commits");
 }
 
 #[test]
-fn a_write_that_has_begun_outlives_its_future_and_its_store() {
+fn only_a_write_that_has_begun_outlives_its_future_and_its_store() {
     let store = open(&SimDisk::new(1));
-    let (busy, last, watcher) = (occupy(&store), store.clone(), store.watch(..));
-    drop(store.put_async("never polled", ""));
-    drop(start(store.update_async(move |txn| txn.put("begun", last.revision().to_string()))));
+    let (busy, watcher) = (occupy(&store), store.watch(..));
+    drop(start(store.put_async("cancelled", "")));
     drop((store, busy));
     assert!(watcher.map(|event| event.unwrap().key().clone()).eq(["begun"]));
 }

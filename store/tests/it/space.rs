@@ -138,3 +138,47 @@ fn concurrent_writes_on_a_full_disk_exist_exactly_if_they_have_succeeded() {
         assert_eq!(store.put("next", "").unwrap(), written.len() as u64 + 2);
     }
 }
+
+#[test]
+fn the_space_of_every_second_key_is_reused_for_values_of_any_size() {
+    for (len, expires) in [
+        (300, false),
+        (1000, true),
+        (1500, true),
+        (3000, false),
+        (6000, false),
+        (15_000, true),
+        (200_000, true),
+        (400_000, false),
+    ] {
+        let (disk, clock) = (SimDisk::new(1), Clock::default());
+        limit(&disk, 2 << 20);
+        let store = Store::open_with("db", clock.options(&disk)).unwrap();
+        let each = (20_000 / len).max(1);
+        let keys = |batch: usize| batch * each..(batch + 1) * each;
+        let put = |batch| {
+            let ttl = |n| if n % 2 == 0 { Duration::from_millis(1) } else { Duration::MAX };
+            fits(store.update(|txn| {
+                keys(batch).try_for_each(|n| txn.put_with_ttl(n.to_be_bytes(), vec![7; len], ttl(n)))
+            }))
+        };
+        let batches = (0..1000).find(|batch| !put(*batch)).unwrap();
+        assert!(batches * each * len > 1 << 20, "{batches} batches with values of {len} bytes");
+        clock.set(expires.into());
+        for batch in 0..batches {
+            let mut even = keys(batch).filter(|n| n % 2 == 0);
+            store.update(|txn| even.try_for_each(|n| txn.delete(n.to_be_bytes()).map(drop))).unwrap();
+        }
+        assert!((batches..batches + batches / 3).all(put), "values of {len} bytes");
+        store.verify().unwrap();
+    }
+}
+
+#[test]
+fn a_large_value_can_be_replaced_if_the_disk_has_room_for_one_more() {
+    let disk = SimDisk::new(1);
+    limit(&disk, 4 << 20);
+    for n in 0..10 {
+        open(&disk, 10_000).unwrap().put([n % 2], vec![n; 1 << 20]).unwrap();
+    }
+}
