@@ -152,9 +152,8 @@ impl<'a> RowReader<'a> {
             return Ok(RowBytes::Buffered(buffered));
         }
         let image = &*self.rows.image;
-        let sums = image.candidates(key.revision).inspect(Candidates::touch);
         let found = self.finder.as_ref().map_or(Ok(None), |finder| image.find(finder, &key.encode()));
-        image.checked(key, sums, found).map(RowBytes::Mapped)
+        image.checked(key, image.candidates(key.revision), found).map(RowBytes::Mapped)
     }
 }
 
@@ -162,11 +161,8 @@ impl Image {
     /// The value of a row in the file.
     #[inline]
     pub(crate) fn row(&self, key: RowKey) -> Result<&[u8]> {
-        self.checked(
-            key,
-            self.candidates(key.revision).inspect(Candidates::touch),
-            self.get(Table::Key, &key.encode()),
-        )
+        let found = self.get(Table::Key, &key.encode());
+        self.checked(key, self.candidates(key.revision), found)
     }
 }
 
