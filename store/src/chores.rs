@@ -39,6 +39,11 @@ fn is_sparse(file: &mvcc::Store, len: u64) -> bool {
     len > 2 * file.size_in_use() + SLACK_BYTES
 }
 
+/// Bytes of history that may stay with `free` bytes of space. A compaction visits all keys, so it must free a part of the file.
+fn tolerated_history(engine: &Engine, free: u64) -> u64 {
+    engine.options.history_bytes.min(free).max(engine.file.size_in_use() / 16).max(SLACK_BYTES)
+}
+
 impl Chores {
     /// `len` is the length of the file. After an interrupted shrink, it is far above its size in pages.
     pub(crate) fn recover(file: &mvcc::Store, space: Space, len: u64) -> Result<Self> {
@@ -66,6 +71,15 @@ impl Chores {
             && file.key_count() < engine.peak_keys.load(Relaxed) / 2
             && file.size_in_use() > SLACK_BYTES;
         (surplus > 0 && (is_long || has_grown || has_emptied)).then_some(revision)
+    }
+
+    /// Whether a [step](Self::step) may find work. Otherwise the thread stays asleep, because commits wait for its steps.
+    pub(crate) fn may_be_due(&self, engine: &Engine) -> Result<bool> {
+        let (file, free) = (&engine.file, self.space.free(&engine.file)?.unwrap_or(u64::MAX));
+        Ok(self.is_shrinking
+            || file.is_compacting()
+            || self.compaction_due(engine).is_some()
+            || file.size_in_use() > tolerated_history(engine, free))
     }
 
     /// Performs one step. Returns false if there is nothing to do before the next write.
@@ -100,8 +114,7 @@ impl Chores {
     /// Works on a history that may be larger than its limit, or than the `free` bytes. Returns false if it is not.
     fn limit_step(&mut self, engine: &Engine, free: u64) -> mvcc::Result<bool> {
         let (file, limit) = (&engine.file, engine.options.history_bytes);
-        // A compaction visits all keys, so it must free a part of the file.
-        let tolerated = limit.min(free).max(file.size_in_use() / 16).max(SLACK_BYTES);
+        let tolerated = tolerated_history(engine, free);
         if file.size_in_use() <= tolerated {
             return Ok(false);
         }
@@ -166,13 +179,13 @@ impl Chores {
 }
 
 impl Engine {
-    /// Does all work that is due. Returns the time since 1970 at which the next key expires.
-    pub(crate) fn maintain(&self) -> Result<Option<Duration>> {
+    /// Does all work that is due.
+    pub(crate) fn maintain(&self) -> Result<()> {
         loop {
             // Keys also expire between the steps of a long compaction.
-            let next = self.expire()?;
+            self.expire()?;
             if !self.change_file(|chores| chores.step(self)).inspect_err(|_| self.announce(|_| {}))? {
-                return Ok(next);
+                return Ok(());
             }
         }
     }
@@ -191,17 +204,31 @@ impl Engine {
                 progress.has_news = false;
                 progress.is_closed
             };
-            let (wait, is_full) = match self.maintain() {
+            match self.maintain() {
                 _ if is_last => return Ok(()),
-                Ok(next) => {
-                    (next.map(|time| time.saturating_sub(self.options.now()).min(POLL_INTERVAL)), false)
+                Ok(()) => self.wait_for_work(),
+                Err(error) if error.is_no_space() => {
+                    self.changed.wait_while_for(
+                        &mut self.progress.lock(),
+                        |progress| !progress.is_closed,
+                        POLL_INTERVAL,
+                    );
                 }
-                Err(error) if error.is_no_space() => (Some(POLL_INTERVAL), true),
                 Err(error) => return Err(error),
-            };
-            let is_idle = |progress: &mut Progress| !progress.is_closed && (is_full || !progress.has_news);
-            self.changed.wait_while_for(&mut self.progress.lock(), is_idle, wait.unwrap_or(Duration::MAX));
+            }
         }
+    }
+
+    /// Waits for news, the next deadline, or an earlier one.
+    fn wait_for_work(&self) {
+        let (now, mut progress) = (self.options.now(), self.progress.lock());
+        let next = progress.schedule.next();
+        let is_earlier = |other| next.is_none_or(|next| other < next);
+        let is_idle = |progress: &mut Progress| {
+            !(progress.is_closed || progress.has_news || progress.schedule.next().is_some_and(is_earlier))
+        };
+        let wait = next.map_or(Duration::MAX, |time| time.saturating_sub(now).min(POLL_INTERVAL));
+        self.changed.wait_while_for(&mut progress, is_idle, wait);
     }
 }
 

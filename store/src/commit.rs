@@ -89,8 +89,12 @@ impl Engine {
             progress.is_committing = true;
             MutexGuard::unlocked(&mut progress, || {
                 // The ticket or `failure` has the error, if it concerns this revision.
-                drop(self.change_file(|chores| self.commit(chores)));
-                self.announce(|progress| (progress.is_committing, progress.has_news) = (false, true));
+                let committed =
+                    self.change_file(|chores| self.commit(chores).and_then(|()| chores.may_be_due(self)));
+                self.announce(|progress| {
+                    progress.is_committing = false;
+                    progress.has_news |= committed.unwrap_or(true);
+                });
             });
         }
     }

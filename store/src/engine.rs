@@ -62,7 +62,7 @@ pub(crate) struct Progress {
     pub(crate) is_committing: bool,
     /// The first error that has left the file in an unknown state.
     pub(crate) failure: Option<Error>,
-    /// Whether the store has changed since the thread has last looked for work.
+    /// Whether work may have become due since the thread has last looked.
     pub(crate) has_news: bool,
     /// Whether no further write can come.
     pub(crate) is_closed: bool,
@@ -175,14 +175,13 @@ impl Engine {
         Ok(writer)
     }
 
-    /// Deletes the expired keys durably. Returns the time since 1970 at which the next key expires.
-    pub(crate) fn expire(&self) -> Result<Option<Duration>> {
+    /// Deletes the expired keys durably.
+    pub(crate) fn expire(&self) -> Result<()> {
         let writer = self.lock_writer()?;
         let newest = self.newest.lock();
-        let (next, ticket) =
-            (newest.deadlines.schedule.next(), newest.ticket(newest.last_expiry.min(self.file.revision())));
+        let ticket = newest.ticket(newest.last_expiry.min(self.file.revision()));
         drop((newest, writer));
-        self.make_durable(&ticket).map(|_| next)
+        self.make_durable(&ticket).map(drop)
     }
 
     /// Whether a transaction that has read the revision `read` could have another result now.

@@ -299,6 +299,6 @@ impl Store {
     /// # Errors
     /// Those of [`begin`](Self::begin) and [`Transaction::commit`].
     pub fn maintain(&self) -> Result<()> {
-        self.engine().maintain().map(drop)
+        self.engine().maintain()
     }
 }
