@@ -39,6 +39,8 @@ mod raft_step;
 mod replica_descriptor;
 #[cfg(feature = "snap")]
 mod snap_load;
+#[cfg(feature = "store")]
+mod store_ops;
 #[cfg(feature = "tls")]
 mod tls_certificate;
 #[cfg(feature = "tls")]
@@ -94,6 +96,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("replica_descriptor", replica_descriptor::run),
     #[cfg(feature = "snap")]
     ("snap_load", snap_load::run),
+    #[cfg(feature = "store")]
+    ("store_ops", store_ops::run),
     #[cfg(feature = "tls")]
     ("tls_certificate", tls_certificate::run),
     #[cfg(feature = "tls")]
