@@ -41,6 +41,18 @@ impl Receiver {
         self.append(piece).inspect_err(|_| self.abandon())
     }
 
+    /// Appends a small piece, and syncs on this thread, before a sync on another one is due.
+    pub(crate) fn write_paced(&mut self, piece: &[u8]) -> Result<()> {
+        if self.written - self.synced >= SYNC_AFTER / 2 {
+            self.file()?
+                .sync_data()
+                .map_err(Error::io("sync", &self.temp))
+                .inspect_err(|_| self.abandon())?;
+            self.synced = self.written;
+        }
+        self.write(piece)
+    }
+
     fn append(&mut self, piece: &[u8]) -> Result<()> {
         let file = self.file()?;
         file.write_all_at(piece, self.written).map_err(Error::io("write", &self.temp))?;

@@ -10,6 +10,7 @@ mod codec;
 mod database;
 mod error;
 mod name;
+pub mod stream;
 
 use std::io::{ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};

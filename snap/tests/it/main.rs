@@ -4,6 +4,7 @@ mod any_order;
 mod bad_input;
 mod crash;
 mod files;
+mod stream;
 
 use std::sync::Arc;
 
