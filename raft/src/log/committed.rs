@@ -22,6 +22,7 @@ impl<S: Storage> RaftLog<S> {
 
     pub(crate) fn has_next_committed(&self, allow_unstable: bool) -> bool {
         !self.applying_paused
+            && !self.paused_by_caller
             && !self.has_pending_snapshot()
             && self.applying < self.max_appliable(allow_unstable)
     }

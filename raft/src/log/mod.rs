@@ -46,6 +46,8 @@ pub(crate) struct RaftLog<S> {
     applying_bytes: u64,
     /// Whether no more entries are handed out until some are applied.
     applying_paused: bool,
+    /// Whether the application takes no committed entries at present.
+    pub(crate) paused_by_caller: bool,
 }
 
 impl<S: Storage> RaftLog<S> {
@@ -64,6 +66,7 @@ impl<S: Storage> RaftLog<S> {
             max_applying_bytes,
             applying_bytes: 0,
             applying_paused: false,
+            paused_by_caller: false,
         })
     }
 

@@ -265,6 +265,12 @@ impl<S: Storage> RawNode<S> {
         self.raft.is_apply_stalled = is_stalled;
     }
 
+    /// Keeps committed entries out of the readies, or returns them again. The node still votes and appends, so the application can
+    /// restore a snapshot in the background (thesis, 5.1).
+    pub fn pause_apply(&mut self, is_paused: bool) {
+        self.raft.log.paused_by_caller = is_paused;
+    }
+
     /// Enables or disables the trace of decisions (paper, 5, unless an event says otherwise).
     pub fn set_tracing(&mut self, on: bool) {
         self.raft.set_tracing(on);
