@@ -7,10 +7,10 @@ use stanchion_raft::StorageError;
 /// Result of a storage operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// An error of a [`StateMachine`](crate::StateMachine).
+/// An error of a [`StateMachine`](crate::StateMachine) or a [`Service`](crate::Service).
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
-/// An error of a [`DiskStorage`](crate::DiskStorage) or a [`Node`](crate::Node).
+/// An error of a storage or a node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -31,8 +31,8 @@ pub enum Error {
         /// The error of the file system.
         source: std::io::Error,
     },
-    /// The directory has the log of another program, for example of etcd.
-    #[error("{dir} holds the log of another program; choose another directory")]
+    /// The directory has the log of another program, for example of etcd. A `Replica` and a `DiskStorage` refuse each other's logs.
+    #[error("{dir} holds the log of another program or kind of node; choose another directory")]
     Foreign {
         /// The directory.
         dir: PathBuf,
@@ -66,6 +66,15 @@ pub enum Error {
     /// An earlier call of the node has failed or panicked.
     #[error("the node has stopped after an earlier failure; drop it, and open its storage again")]
     Stopped,
+    /// The settings of a replica are invalid, or do not fit its directory.
+    #[error("{0}")]
+    Settings(String),
+    /// A running node cannot start a thread or its network.
+    #[error("cannot start a thread or the network: {0}")]
+    Start(#[source] std::io::Error),
+    /// A thread of a running node has panicked with this message.
+    #[error("the node or its state machine has panicked: {0}")]
+    Panic(String),
 }
 
 /// Raft accepts only its own error type, so other errors become text.

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use stanchion_raft::{self as raft, ConfChangeV2, Config, Entry, Message, RawNode, ReadState, Snapshot};
+use stanchion_raft::{
+    self as raft, ConfChangeV2, Config, Entry, Message, RawNode, ReadState, Ready, Snapshot,
+};
 
 use crate::{Cause, DiskStorage, Error, Result};
 
@@ -68,21 +70,8 @@ impl<M: StateMachine> Node<M> {
     /// [`Error::Raft`] for invalid settings, also for `Config::applied` and `Config::async_storage_writes`. [`Error::State`], or an
     /// error of the storage.
     pub fn new(config: &Config, storage: DiskStorage, state: M) -> Result<Self> {
-        if config.async_storage_writes {
-            return Err(raft::Error::WrongStorageMode { call: "Node::new", mode: "asynchronous" }.into());
-        }
-        if config.applied != 0 {
-            let what = "a `Node` restores its state itself, so `Config::applied` is 0";
-            let refusal = raft::StorageError::Inconsistent { what, expected: 0, found: config.applied };
-            return Err(raft::Error::from(refusal).into());
-        }
-        let snapshot = storage.load_snapshot()?;
-        let mut config =
-            Config { applied: snapshot.metadata.index, step_down_on_removal: true, ..config.clone() };
-        if config.max_inflight_bytes == 0 {
-            config.max_inflight_bytes = INFLIGHT_BYTES.max(config.max_bytes_per_msg);
-        }
-        let raft = RawNode::new(&config, storage)?;
+        let raft = raw_node(config, storage)?;
+        let snapshot = raft.storage().load_snapshot()?;
         let mut node = Self { raft, state, applied: 0, reads: VecDeque::new(), is_stopped: false };
         if !snapshot.is_empty() {
             node.restore(&snapshot)?;
@@ -104,10 +93,13 @@ impl<M: StateMachine> Node<M> {
             return Err(Error::Stopped);
         }
         while self.raft.has_ready() {
-            let mut ready = self.raft.ready()?;
-            self.send_all(&mut ready.messages, &mut send);
-            self.raft.storage_mut().save(&ready)?;
-            self.send_all(&mut ready.messages_after_persist, &mut send);
+            let mut ready = stored_ready(&mut self.raft, |raft, message| {
+                if message.snapshot.is_some() {
+                    // If the snapshot is lost, the follower rejects the next append, and the leader sends it again.
+                    raft.report_snapshot(message.to, true);
+                }
+                send(message);
+            })?;
             if let Some(snapshot) = &ready.snapshot {
                 self.restore(snapshot)?;
             }
@@ -131,16 +123,6 @@ impl<M: StateMachine> Node<M> {
         }
         self.is_stopped = false;
         Ok(())
-    }
-
-    fn send_all(&mut self, messages: &mut Vec<Message>, send: &mut impl FnMut(Message)) {
-        for message in messages.drain(..) {
-            if message.snapshot.is_some() {
-                // If the snapshot is lost, the follower rejects the next append, and the leader sends it again.
-                self.raft.report_snapshot(message.to, true);
-            }
-            send(message);
-        }
     }
 
     fn restore(&mut self, snapshot: &Snapshot) -> Result<()> {
@@ -189,6 +171,36 @@ impl<M: StateMachine> Node<M> {
     }
 }
 
-fn failed(index: u64) -> impl FnOnce(Cause) -> Error {
+/// Creates the raft node that continues from the newest snapshot of `storage`.
+pub(crate) fn raw_node(config: &Config, storage: DiskStorage) -> Result<RawNode<DiskStorage>> {
+    if config.async_storage_writes {
+        return Err(raft::Error::WrongStorageMode { call: "Node::new", mode: "asynchronous" }.into());
+    }
+    if config.applied != 0 {
+        let what = "a `Node` restores its state itself, so `Config::applied` is 0";
+        let refusal = raft::StorageError::Inconsistent { what, expected: 0, found: config.applied };
+        return Err(raft::Error::from(refusal).into());
+    }
+    let mut config =
+        Config { applied: storage.snapshot_metadata().index, step_down_on_removal: true, ..config.clone() };
+    if config.max_inflight_bytes == 0 {
+        config.max_inflight_bytes = INFLIGHT_BYTES.max(config.max_bytes_per_msg);
+    }
+    Ok(RawNode::new(&config, storage)?)
+}
+
+/// Takes the next ready, stores it, and sends its messages.
+pub(crate) fn stored_ready(
+    raft: &mut RawNode<DiskStorage>,
+    mut send: impl FnMut(&mut RawNode<DiskStorage>, Message),
+) -> Result<Ready> {
+    let mut ready = raft.ready()?;
+    ready.messages.drain(..).for_each(|message| send(raft, message));
+    raft.storage_mut().save(&ready)?;
+    ready.messages_after_persist.drain(..).for_each(|message| send(raft, message));
+    Ok(ready)
+}
+
+pub(crate) fn failed(index: u64) -> impl FnOnce(Cause) -> Error {
     move |source| Error::State { index, source }
 }

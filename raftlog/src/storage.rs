@@ -78,6 +78,8 @@ pub struct DiskStorage {
     in_transit: Mutex<Weak<Bytes>>,
     /// The first error of the files in a read of raft. Raft passes it on only as text, and not from every call.
     read_failure: Mutex<Option<Error>>,
+    /// Whether the owner runs the removal of old files.
+    defers_removal: bool,
 }
 
 /// The owner of the data of a snapshot in a message.
@@ -107,8 +109,21 @@ impl DiskStorage {
     /// # Errors
     /// Those of `open`.
     pub fn open_with(dir: impl AsRef<Path>, members: &ConfState, options: Options) -> Result<Self> {
-        let options = Options { disk: anchor(options.disk, dir.as_ref()), ..options };
-        let (dir, disk) = (dir.as_ref(), &options.disk);
+        let new = || Ok(check_members(members).map(|()| [FORMAT, &members.encode()].concat())?);
+        Self::open_as(dir.as_ref(), options, FORMAT, new, |members| Ok(ConfState::decode(members).ok()))
+    }
+
+    /// Opens a storage whose metadata begins with `format`. `new` returns the metadata of a new one. `first_members` decodes the
+    /// bytes behind `format`.
+    pub(crate) fn open_as(
+        dir: &Path,
+        options: Options,
+        format: &[u8],
+        new: impl FnOnce() -> Result<Vec<u8>>,
+        first_members: impl FnOnce(Bytes) -> Result<Option<ConfState>>,
+    ) -> Result<Self> {
+        let options = Options { disk: anchor(options.disk, dir), ..options };
+        let disk = &options.disk;
         let (log_dir, snap_dir) = (dir.join("wal"), dir.join("snap"));
         let segment_size = options.segment_size();
         let log_options = stanchion_wal::Options::default()
@@ -120,13 +135,14 @@ impl DiskStorage {
             if disk.list(&snap_dir).is_ok() {
                 return Err(Error::Lost { dir: dir.to_owned(), what: "its log".to_owned() });
             }
-            check_members(members)?;
+            let metadata = new()?;
             EndFile::remove(&**disk, dir)?;
-            Wal::create(disk.clone(), &log_dir, &[FORMAT, &members.encode()].concat(), log_options)?;
+            Wal::create(disk.clone(), &log_dir, &metadata, log_options)?;
         }
         let foreign = || Error::Foreign { dir: dir.to_owned() };
         // Opening may repair a log, so the owner is checked first.
-        let members = first_members(disk, &log_dir)?.ok_or_else(foreign)?;
+        let members = first_members(read_metadata(disk, &log_dir, format)?.ok_or_else(foreign)?)?
+            .ok_or_else(foreign)?;
         let id = newest_snapshot(disk, &log_dir)?.id();
         let mut opening = Wal::open_at(disk.clone(), &log_dir, id, log_options)?;
         let (end, recorded) = EndFile::open(&**disk, dir)?;
@@ -161,6 +177,7 @@ impl DiskStorage {
             snapshot_size: 0,
             in_transit: Mutex::default(),
             read_failure: Mutex::default(),
+            defers_removal: false,
         };
         let Snapshot { data, metadata } = storage.load_snapshot()?;
         (storage.snapshot, storage.snapshot_size) = (metadata, data.len() as u64);
@@ -259,8 +276,14 @@ impl DiskStorage {
     #[must_use]
     pub fn is_snapshot_due(&self, applied: u64) -> bool {
         let (low, high) = (self.snapshot.index + 1, applied.saturating_add(1));
-        self.entries.size_between(low, high) > self.options.log_size.max(self.snapshot_size)
+        self.has_outgrown(applied, self.snapshot_size)
             || (self.snapshot.index > 0 && self.entries.has_change_between(low, high))
+    }
+
+    /// Whether the entries from the newest snapshot to `applied` are larger than `Options::log_size` and than `size` bytes.
+    pub(crate) fn has_outgrown(&self, applied: u64, size: u64) -> bool {
+        self.entries.size_between(self.snapshot.index + 1, applied.saturating_add(1))
+            > self.options.log_size.max(size)
     }
 
     /// Stores a snapshot durably, and removes the previous one and old entries. `data` is the application's state after
@@ -388,10 +411,29 @@ impl DiskStorage {
     /// Removes the segments before the first entry, and the older snapshots. The newest one must be durable.
     fn remove_old_files(&mut self) -> Result<()> {
         self.wal.release_to(self.entries.first())?;
-        purge(&*self.options.disk, self.wal.dir(), 1)?;
-        // A failed call may have left a later snapshot with its record, from which the next start continues.
-        self.snapshots.retain(|id| id.index >= self.snapshot.index)?;
-        Ok(())
+        if self.defers_removal { Ok(()) } else { self.removal()() }
+    }
+
+    /// Returns the removal of the released segments and the older snapshots, which may run on another thread.
+    pub(crate) fn removal(&self) -> impl FnOnce() -> Result<()> + Send + use<> {
+        let (disk, log_dir) = (self.options.disk.clone(), self.wal.dir().to_owned());
+        let (snapshots, index, has_streams) =
+            (self.snapshots.clone(), self.snapshot.index, self.defers_removal);
+        move || {
+            purge(&*disk, &log_dir, 1)?;
+            // A failed call may have left a later snapshot with its record, from which the next start continues.
+            snapshots.retain(|id| id.index >= index)?;
+            if has_streams {
+                snapshots.remove_databases_below(index)?;
+            }
+            Ok(())
+        }
+    }
+
+    /// Returns the directory of the snapshots for streams. From now on, the caller runs each [`removal`](Self::removal).
+    pub(crate) fn share_files(&mut self) -> Snapshotter {
+        self.defers_removal = true;
+        self.snapshots.clone()
     }
 
     fn snapshot_id(&self) -> SnapshotId {
@@ -429,12 +471,12 @@ fn check_members(members: &ConfState) -> Result<(), StorageError> {
     require(different == ids.len() as u64, "each member has an ID of its own", ids.len() as u64, different)
 }
 
-/// Reads the first members from the metadata of a log. Returns `None` for the log of another program.
-fn first_members(disk: &Arc<dyn Disk>, log_dir: &Path) -> Result<Option<ConfState>> {
+/// Reads the metadata of a log behind `format`. Returns `None` for the log of another program.
+fn read_metadata(disk: &Arc<dyn Disk>, log_dir: &Path, format: &[u8]) -> Result<Option<Bytes>> {
     let mut records = stanchion_wal::Records::open(disk.clone(), log_dir)?;
     while records.metadata().is_none() && records.next_record()?.is_some() {}
-    let metadata = records.metadata().filter(|metadata| metadata.starts_with(FORMAT));
-    Ok(metadata.and_then(|metadata| ConfState::decode(metadata.slice(FORMAT.len()..)).ok()))
+    let metadata = records.metadata().filter(|metadata| metadata.starts_with(format));
+    Ok(metadata.map(|metadata| metadata.slice(format.len()..)))
 }
 
 impl Storage for DiskStorage {

@@ -5,6 +5,9 @@ mod group;
 mod lagging;
 mod model;
 mod node;
+mod replica;
+#[cfg(feature = "running")]
+mod running;
 
 use std::sync::Arc;
 

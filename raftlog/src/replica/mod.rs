@@ -1,0 +1,332 @@
+//! [`Replica`]: a node whose requests have results and whose snapshots are streams. It has no thread, clock or network.
+
+mod members;
+mod requests;
+mod service;
+mod snapshots;
+
+use std::path::PathBuf;
+
+use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
+use stanchion_raft::{self as raft, ConfChange, ConfState, Config, Entry, Message, MessageType, RawNode};
+
+pub use self::members::Change;
+pub use self::service::{COMMAND_LEN_MAX, Failure, Refusal, Service, SnapshotWriter};
+pub use self::snapshots::{Finished, Job, Snapshots};
+
+use self::members::Addresses;
+use self::requests::{Requests, Tag, VERDICTS};
+use crate::node::{failed, raw_node, stored_ready};
+use crate::{DiskStorage, Error, Options, Result};
+
+/// Beginning of the log's metadata. The node's ID in 8 little-endian bytes and the list of the first members follow.
+const FORMAT: &[u8] = b"stanchion-replica 1\n";
+/// Election timeouts for which a request waits for a leader, and again for its result. They allow for a split vote.
+const TIMEOUT_ELECTIONS: u64 = 5;
+/// Bytes at which a batch of proposals ends. It is raft's default size of a message.
+const BATCH_LEN: usize = 1 << 20;
+
+/// Settings of a [`Replica`].
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Settings of raft, with the rules of [`Node::new`](crate::Node::new).
+    pub raft: Config,
+    /// Settings of the storage.
+    pub storage: Options,
+    dir: PathBuf,
+    members: String,
+}
+
+impl Settings {
+    /// The defaults for the node `id` with its files in `dir`.
+    ///
+    /// `members` has the form `1=host:port,2=host:port`. At a node's first start, it lists the first members of the group, also if the
+    /// node joins later. This list identifies the group. At later starts, it only overrides the addresses of the members in it.
+    pub fn new(id: u64, dir: impl Into<PathBuf>, members: &str) -> Self {
+        Self {
+            raft: Config::new(id),
+            storage: Options::default(),
+            dir: dir.into(),
+            members: members.to_owned(),
+        }
+    }
+}
+
+/// A member of a replicated [`Service`], for a program or simulation with its own clock, threads and network.
+///
+/// After any input, call [`work`](Self::work) until it returns false, and run the [`next_job`](Self::next_job). Each request gets one
+/// result, unless the replica stops first. The caller limits the number of waiting requests.
+pub struct Replica<S: Service> {
+    raft: RawNode<DiskStorage>,
+    /// `None` while a job restores it.
+    service: Option<S>,
+    /// Index of the last entry that the service includes.
+    applied: u64,
+    /// Term of the last applied entry, or of a later snapshot.
+    applied_term: u64,
+    requests: Requests<S>,
+    group: String,
+    /// The replicated addresses, and those of the settings.
+    stored: Addresses,
+    given: Addresses,
+    snapshots: Snapshots,
+    /// Size of the newest snapshot's state in bytes.
+    state_size: u64,
+    /// Index of the snapshot before which the files were removed.
+    cleaned: u64,
+    has_job: bool,
+    is_stopped: bool,
+}
+
+impl<S: Service> Replica<S> {
+    /// Opens or creates the directory, and restores its newest snapshot. `service` is the state before the first command.
+    /// `session` marks the requests of this replica, so it must differ between all nodes and starts: draw it at random.
+    ///
+    /// # Errors
+    /// [`Error::Settings`], and the errors of [`DiskStorage::open`] and [`Node::new`](crate::Node::new).
+    pub fn open(settings: Settings, session: u64, service: S) -> Result<Self> {
+        let Settings { raft: config, storage, dir, members } = settings;
+        config.validate().map_err(raft::Error::from)?;
+        let (given, mut stored) = (members::parse(members.as_bytes(), false)?, Addresses::new());
+        let new = || Ok([FORMAT, &config.id.to_le_bytes(), members::print(&given).as_bytes()].concat());
+        let mut storage = DiskStorage::open_as(&dir, storage, FORMAT, new, |metadata| {
+            let Some((&owner, first)) = metadata.split_first_chunk() else { return Ok(None) };
+            let (owner, id, dir) = (u64::from_le_bytes(owner), config.id, dir.display());
+            if owner != id {
+                return Err(Error::Settings(format!(
+                    "{dir} belongs to node {owner}; give node {id} its own directory"
+                )));
+            }
+            stored = members::parse(first, false)?;
+            Ok(Some(ConfState::new(&stored.keys().copied().collect::<Vec<_>>(), &[])))
+        })?;
+        let (group, snapshot) = (members::print(&stored), storage.load_snapshot()?);
+        let mut this = Self {
+            snapshots: Snapshots { files: storage.share_files(), damage: Default::default() },
+            requests: Requests::new(session, TIMEOUT_ELECTIONS * u64::from(config.election_ticks)),
+            raft: raw_node(&Config { seed: config.seed ^ session, ..config }, storage)?,
+            service: Some(service),
+            applied: 0,
+            applied_term: snapshot.metadata.term,
+            group,
+            stored: if snapshot.is_empty() { stored } else { members::parse(&snapshot.data, true)? },
+            given,
+            state_size: 0,
+            cleaned: 0,
+            has_job: false,
+            is_stopped: false,
+        };
+        this.next_job().map_or(Ok(()), |job| this.finish(job()))?;
+        if this.raft.is_only_voter() {
+            this.raft.campaign()?;
+        }
+        Ok(this)
+    }
+
+    /// Proposes a command. `done` gets its output when this node has applied it.
+    pub fn propose(
+        &mut self,
+        command: Vec<u8>,
+        done: impl FnOnce(Result<S::Output, Failure>) + Send + 'static,
+    ) {
+        if command.len() > COMMAND_LEN_MAX {
+            return done(Err(Refusal::TooLarge(command.len()).into()));
+        }
+        let entry = |tag: Tag| Entry::normal(tag.append_to(command));
+        self.requests
+            .propose(entry, Box::new(|result| done(result.and_then(|it| it.ok_or(Failure::Unknown)))));
+    }
+
+    /// Proposes a change of the members. `done` gets its result when this node has applied it.
+    pub fn change(&mut self, change: Change, done: impl FnOnce(Result<(), Failure>) + Send + 'static) {
+        let (kind, id, address) = match change {
+            Change::Add(id, address) if members::is_valid(id, &address) => {
+                (AddLearnerNode, id, address.into())
+            }
+            Change::Add(..) => return done(Err(Refusal::InvalidMember.into())),
+            Change::Promote(id) => (AddNode, id, Vec::new()),
+            Change::Remove(id) => (RemoveNode, id, Vec::new()),
+        };
+        let change =
+            |tag: Tag| ConfChange { context: tag.append_to(address).into(), ..ConfChange::new(kind, id) };
+        self.requests.propose(|tag| change(tag).to_entry(), Box::new(|result| done(result.map(drop))));
+    }
+
+    /// Begins a linearizable read. `query` gets a state with all commands that were committed before this call.
+    pub fn read(&mut self, query: impl FnOnce(Result<&S, Failure>) + Send + 'static) {
+        self.requests.read(Box::new(query));
+    }
+
+    /// Advances the timers of raft and of the requests. It has the errors of [`RawNode::tick`].
+    pub fn tick(&mut self) -> Result<()> {
+        self.requests.tick();
+        Ok(self.raft.tick()?)
+    }
+
+    /// Takes a message of another member. The network may lose and reorder messages, but must not duplicate them.
+    ///
+    /// # Errors
+    /// [`Error::Lost`] if the log contradicts that of the leader; the replica then stops. Log other errors, and continue.
+    pub fn step(&mut self, mut message: Message) -> Result<()> {
+        if let Some(snapshot) = &message.snapshot {
+            members::parse(&snapshot.data, true)?;
+            self.snapshots.files.database(snapshot.metadata.index)?;
+        }
+        if message.msg_type == MessageType::Prop {
+            message.entries.iter_mut().for_each(|entry| self.review(entry));
+        }
+        self.raft.step(message).map_err(|error| match error {
+            raft::Error::CommitBeyondLog { commit: index, .. }
+            | raft::Error::ConflictWithCommitted { index, .. } => {
+                self.is_stopped = true;
+                let dir = self.snapshots.files.dir().with_file_name("");
+                Error::Lost { dir, what: format!("entry {index} of its group") }
+            }
+            other => other.into(),
+        })
+    }
+
+    /// Stores, sends and applies one batch. Returns false if there was none.
+    ///
+    /// A message with a snapshot travels with its state: see [`Snapshots`]. Report its fate with [`RawNode::report_snapshot`].
+    ///
+    /// # Errors
+    /// Those of [`Node::work`](crate::Node::work). They stop the replica.
+    pub fn work(&mut self, mut send: impl FnMut(Message)) -> Result<bool> {
+        self.guarded(|this| {
+            this.check_reads()?;
+            this.submit();
+            let has_ready = this.raft.has_ready();
+            if has_ready {
+                this.process_ready(&mut send)?;
+            }
+            this.service.iter().for_each(|service| this.requests.serve_reads(service, this.applied));
+            Ok(has_ready)
+        })
+    }
+
+    /// Runs a call after whose error or panic the replica must not continue.
+    fn guarded<T>(&mut self, call: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        if std::mem::replace(&mut self.is_stopped, true) {
+            return Err(Error::Stopped);
+        }
+        call(self).inspect(|_| self.is_stopped = false)
+    }
+
+    /// Passes the waiting requests to raft, if this node has applied an entry of the current leader.
+    fn submit(&mut self) {
+        if self.stored.get(&self.raft.id()).is_some_and(String::is_empty) {
+            return self.requests.refuse(u64::MAX, &Refusal::Removed);
+        }
+        if self.raft.leader() == raft::NONE || self.applied_term != self.raft.term() || self.service.is_none()
+        {
+            return;
+        }
+        // The next tick repeats a request that is refused or lost.
+        let _ = self.requests.ask().map(|context| self.raft.read_index(context));
+        while !self.requests.queued.is_empty() {
+            let (mut batch, mut len) = (Vec::new(), 0);
+            for mut entry in self.requests.queued.iter().map(|proposal| proposal.entry.clone()) {
+                // The review of a change must see the previous one, so a change ends its batch.
+                len += if entry.is_conf_change() { BATCH_LEN } else { entry.data.len() };
+                self.review(&mut entry);
+                batch.push(entry);
+                if len >= BATCH_LEN {
+                    break;
+                }
+            }
+            let count = batch.len();
+            match self.raft.propose_batch(batch).map_err(Refusal::Raft) {
+                Ok(()) => return self.requests.note_sent(count),
+                Err(why) => {
+                    self.requests.queued.drain(..count).for_each(|it| (it.done)(Err(why.clone().into())))
+                }
+            }
+        }
+    }
+
+    /// As the leader, replaces a change that is refused or unnecessary with its result. The proposer finds that in the log.
+    fn review(&self, entry: &mut Entry) {
+        if entry.is_conf_change() && self.raft.is_leader() {
+            let change = ConfChange::decode(entry.data.clone()).unwrap_or_default();
+            let Some((address, tag)) = Tag::split(&change.context) else { return *entry = Entry::default() };
+            let parts = (change.change_type, change.node_id, str::from_utf8(address).unwrap_or_default());
+            let verdict = members::verdict(&self.raft, &self.stored, parts);
+            *entry = verdict.map_or(change.to_entry(), |verdict| {
+                let verdict =
+                    VERDICTS.iter().position(|it| *it == verdict).expect("each verdict is listed") as u8;
+                Entry::normal(Tag { verdict, ..tag }.append_to(Vec::new()))
+            });
+        }
+    }
+
+    fn process_ready(&mut self, send: &mut impl FnMut(Message)) -> Result<()> {
+        let ready = stored_ready(&mut self.raft, |raft, message| match &message.snapshot {
+            // The receiver would refuse it. A job writes one that names the new member.
+            Some(old) if !old.metadata.conf_state.contains(message.to) => {
+                raft.report_snapshot(message.to, false)
+            }
+            _ => send(message),
+        })?;
+        if let Some(snapshot) = &ready.snapshot {
+            (self.stored, self.applied_term) =
+                (members::parse(&snapshot.data, true)?, snapshot.metadata.term);
+            self.requests.abandon(u64::MAX);
+            self.raft.pause_apply(true);
+        }
+        ready.committed_entries.iter().try_for_each(|entry| self.apply(entry))?;
+        ready.read_states.iter().for_each(|state| self.requests.confirm(state));
+        Ok(self.raft.advance(ready)?)
+    }
+
+    fn apply(&mut self, entry: &Entry) -> Result<()> {
+        if entry.term > self.applied_term {
+            self.requests.abandon(u64::MAX);
+        }
+        if entry.is_conf_change() {
+            let change = ConfChange::decode(entry.data.clone()).map_err(raft::Error::from)?;
+            self.raft.apply_conf_change(change.clone())?;
+            if let Some((address, tag)) = Tag::split(&change.context) {
+                if matches!(change.change_type, AddLearnerNode | RemoveNode) {
+                    self.stored.insert(change.node_id, String::from_utf8_lossy(address).into_owned());
+                }
+                self.requests.complete(tag, Ok(None));
+            }
+        } else if let Some((command, tag)) = Tag::split(&entry.data) {
+            let service = self.service.as_mut().expect("raft returns no entries during a restore");
+            let result = match VERDICTS.get(usize::from(tag.verdict)) {
+                Some(verdict) => verdict.clone().map(|()| None),
+                None => Ok(Some(service.apply(command).map_err(failed(entry.index))?)),
+            };
+            self.requests.complete(tag, result);
+        }
+        (self.applied, self.applied_term) = (entry.index, entry.term);
+        Ok(())
+    }
+
+    /// The list of the first members. Accept messages only from replicas with the same one.
+    pub fn group(&self) -> &str {
+        &self.group
+    }
+
+    /// The IDs and addresses of the members, ascending. A node that lags may not know its leader yet.
+    pub fn addresses(&self) -> impl Iterator<Item = (&u64, &String)> {
+        let members = self.stored.iter().filter(|(_, address)| !address.is_empty());
+        members.map(|(id, address)| (id, self.given.get(id).unwrap_or(address)))
+    }
+
+    /// Index of the last entry that the service includes.
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// The states for the transfer of snapshots.
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// The raft node, for its status and for the reports of the network. Leave all other calls to the replica.
+    pub fn raft(&mut self) -> &mut RawNode<DiskStorage> {
+        &mut self.raft
+    }
+}

@@ -1,0 +1,168 @@
+//! The requests that wait for their results, and the tags that identify them in the log.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use stanchion_raft::{Entry, ReadState};
+
+use crate::{Failure, Refusal, Service};
+
+/// The results that a leader appends in place of a change. Their positions are a part of the format.
+pub(super) static VERDICTS: [Result<(), Refusal>; 7] = [
+    Ok(()),
+    Err(Refusal::ChangeInProgress),
+    Err(Refusal::Lagging),
+    Err(Refusal::InvalidMember),
+    Err(Refusal::InUse),
+    Err(Refusal::NoMember),
+    Err(Refusal::LastVoter),
+];
+
+/// The last 17 bytes of a command, or of the context of a change or read.
+#[derive(Clone, Copy)]
+pub(super) struct Tag {
+    pub(super) session: u64,
+    pub(super) number: u64,
+    /// A position in [`VERDICTS`], or 255 for a request.
+    pub(super) verdict: u8,
+}
+
+impl Tag {
+    pub(super) fn append_to(self, mut data: Vec<u8>) -> Vec<u8> {
+        data.reserve_exact(17);
+        data.extend_from_slice([self.session, self.number].map(u64::to_le_bytes).as_flattened());
+        data.push(self.verdict);
+        data
+    }
+
+    pub(super) fn split(data: &[u8]) -> Option<(&[u8], Self)> {
+        let (&verdict, data) = data.split_last()?;
+        let (data, &number) = data.split_last_chunk()?;
+        let (data, &session) = data.split_last_chunk()?;
+        let [session, number] = [session, number].map(u64::from_le_bytes);
+        Some((data, Self { session, number, verdict }))
+    }
+}
+
+/// Takes the result of a proposal. A change has no output.
+type Done<S> = Box<dyn FnOnce(Result<Option<<S as Service>::Output>, Failure>) + Send>;
+type Query<S> = Box<dyn FnOnce(Result<&S, Failure>) + Send>;
+
+pub(super) struct Proposal<S: Service> {
+    pub(super) number: u64,
+    pub(super) entry: Entry,
+    pub(super) done: Done<S>,
+    /// The tick from which it is not passed to raft any more.
+    deadline: u64,
+}
+
+struct Read<S> {
+    number: u64,
+    /// The read index; `u64::MAX` until the leader has confirmed one.
+    index: u64,
+    deadline: u64,
+    query: Query<S>,
+}
+
+pub(super) struct Requests<S: Service> {
+    /// The tag of the newest request.
+    tag: Tag,
+    /// The current time, and the length of each wait, in ticks.
+    now: u64,
+    timeout: u64,
+    /// Proposals that wait for a leader.
+    pub(super) queued: VecDeque<Proposal<S>>,
+    /// Changes that the leader cannot accept yet. The next tick repeats them.
+    deferred: Vec<(Proposal<S>, Refusal)>,
+    /// Proposals that raft has accepted, by number, with the deadlines for their results.
+    sent: BTreeMap<u64, (Proposal<S>, u64)>,
+    reads: VecDeque<Read<S>>,
+    /// The newest read for which an index was requested in this tick.
+    asked: u64,
+}
+
+impl<S: Service> Requests<S> {
+    pub(super) fn new(session: u64, timeout: u64) -> Self {
+        let (now, queued, deferred, sent, reads, asked) = Default::default();
+        let tag = Tag { session, number: 0, verdict: u8::MAX };
+        Self { tag, now, timeout, queued, deferred, sent, reads, asked }
+    }
+
+    pub(super) fn propose(&mut self, entry: impl FnOnce(Tag) -> Entry, done: Done<S>) {
+        self.tag.number += 1;
+        let (number, deadline) = (self.tag.number, self.now + self.timeout);
+        self.queued.push_back(Proposal { number, entry: entry(self.tag), done, deadline });
+    }
+
+    pub(super) fn note_sent(&mut self, count: usize) {
+        self.sent.extend(self.queued.drain(..count).map(|it| (it.number, (it, self.now + self.timeout))));
+    }
+
+    /// Ends the proposal with this tag, if it waits on this node.
+    pub(super) fn complete(&mut self, tag: Tag, result: Result<Option<S::Output>, Refusal>) {
+        if tag.session == self.tag.session
+            && let Some((proposal, _)) = self.sent.remove(&tag.number)
+        {
+            match result {
+                Err(why @ (Refusal::ChangeInProgress | Refusal::Lagging)) => {
+                    self.deferred.push((proposal, why))
+                }
+                result => (proposal.done)(result.map_err(Failure::Refused)),
+            }
+        }
+    }
+
+    /// Ends the sent proposals with a deadline up to `tick`.
+    pub(super) fn abandon(&mut self, tick: u64) {
+        let ended = self.sent.extract_if(.., |_, (_, deadline)| *deadline <= tick);
+        ended.for_each(|(_, (proposal, _))| (proposal.done)(Err(Failure::Unknown)));
+    }
+
+    /// Refuses the reads and the queued proposals with a deadline up to `tick`.
+    pub(super) fn refuse(&mut self, tick: u64, why: &Refusal) {
+        while let Some(proposal) = self.queued.pop_front_if(|it| it.deadline <= tick) {
+            (proposal.done)(Err(why.clone().into()));
+        }
+        while let Some(read) = self.reads.pop_front_if(|it| it.deadline <= tick) {
+            (read.query)(Err(why.clone().into()));
+        }
+    }
+
+    pub(super) fn tick(&mut self) {
+        (self.now, self.asked) = (self.now + 1, 0);
+        for (proposal, why) in self.deferred.drain(..).rev() {
+            match proposal.deadline <= self.now {
+                true => (proposal.done)(Err(why.into())),
+                false => self.queued.push_front(proposal),
+            }
+        }
+        self.abandon(self.now);
+        self.refuse(self.now, &Refusal::Unavailable);
+    }
+
+    pub(super) fn read(&mut self, query: Query<S>) {
+        self.tag.number += 1;
+        let (number, deadline) = (self.tag.number, self.now + self.timeout);
+        self.reads.push_back(Read { number, index: u64::MAX, deadline, query });
+    }
+
+    /// Returns the context of one `read_index` for all waiting reads, if one is due.
+    pub(super) fn ask(&mut self) -> Option<Vec<u8>> {
+        self.asked = self.reads.back().filter(|it| it.index == u64::MAX && it.number > self.asked)?.number;
+        Some(self.tag.append_to(Vec::new()))
+    }
+
+    /// Gives a read index to the reads that began before it was requested.
+    pub(super) fn confirm(&mut self, state: &ReadState) {
+        if let Some((_, tag)) = Tag::split(&state.context).filter(|(_, tag)| tag.session == self.tag.session)
+        {
+            let unconfirmed = self.reads.range_mut(self.reads.partition_point(|it| it.index != u64::MAX)..);
+            unconfirmed.take_while(|it| it.number <= tag.number).for_each(|it| it.index = state.index);
+        }
+    }
+
+    pub(super) fn serve_reads(&mut self, service: &S, applied: u64) {
+        while let Some(read) = self.reads.pop_front_if(|it| it.index <= applied) {
+            (read.query)(Ok(service));
+        }
+    }
+}
