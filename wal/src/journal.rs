@@ -15,8 +15,8 @@ use crate::wal::Wal;
 
 impl Wal {
     /// Opens the log in `dir` behind its discarded entries, that is, at its [newest snapshot](crate::newest_snapshot).
-    /// A snapshot above the commit index counts only if the log lacks entries before it. Creates the log with `metadata` if it does
-    /// not exist.
+    /// A snapshot above the commit index counts only if the log lacks entries before it, or if it has replaced them. Creates the
+    /// log with `metadata` if it does not exist.
     ///
     /// # Errors
     /// Those of [`Wal::create`], [`newest_snapshot`](crate::newest_snapshot) and [`Wal::open`].

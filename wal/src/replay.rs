@@ -252,7 +252,7 @@ pub(crate) fn newest_mark(disk: &Arc<dyn Disk>, dir: &Path, if_needed: bool) -> 
         let records = Records::new(Arc::clone(disk), dir.to_owned(), names[first..].to_vec())?;
         let marks = Marks::read(records)?;
         let committed = marks.newest_up_to(marks.commit);
-        let lacks_entries = committed < marks.gap || first == 0 && committed < names[0].index;
+        let lacks_entries = committed < marks.gap() || first == 0 && committed < names[0].index;
         let marks = if if_needed && lacks_entries { marks.all } else { marks.committed() };
         let newest = marks.into_iter().max_by_key(|mark| mark.index);
         // The name of a segment contains the index of the next entry at its creation. All earlier snapshots are below.
@@ -283,8 +283,12 @@ struct Marks {
     commit: u64,
     /// Index of the last entry.
     last: u64,
-    /// Index of the last entry that the log has skipped.
+    /// First index and term of each run of entries, as far as they were read.
+    terms: Vec<(u64, u64)>,
+    /// Index of the last entry that the log has skipped or replaced by a snapshot.
     gap: u64,
+    /// Index and term of a snapshot that replaces the log, until the next entry shows which of the two was continued.
+    replacement: Option<(u64, u64)>,
 }
 
 impl Marks {
@@ -303,6 +307,10 @@ impl Marks {
             Record::Snapshot(mut mark) => {
                 // Copy the membership. A reference would keep the whole block in memory.
                 mark.conf_state = mark.conf_state.map(|bytes| Bytes::copy_from_slice(&bytes));
+                let run = self.terms.iter().rfind(|(first, _)| *first <= mark.index);
+                if mark.index > self.last || run.is_some_and(|(_, term)| *term != mark.term) {
+                    self.replacement = self.replacement.max(Some((mark.index, mark.term)));
+                }
                 self.all.push(mark);
             }
             Record::State(state) => self.commit = state.commit,
@@ -311,12 +319,27 @@ impl Marks {
                 // process ended before it saved the matching hard state, and the snapshot was not installed. It stays
                 // invalid even if the commit index reaches it later.
                 self.all.retain(|mark| mark.index < entry.index);
-                if entry.index - 1 > std::mem::replace(&mut self.last, entry.index) {
-                    self.gap = entry.index - 1;
+                let before = entry.index - 1;
+                let replaces = self
+                    .replacement
+                    .take()
+                    .is_some_and(|(index, term)| index == before && term <= entry.term);
+                if before > std::mem::replace(&mut self.last, entry.index) || replaces {
+                    self.gap = before;
+                    self.terms.clear();
+                }
+                while self.terms.pop_if(|(first, _)| *first > before).is_some() {}
+                if self.terms.last().is_none_or(|(_, term)| *term != entry.term) {
+                    self.terms.push((entry.index, entry.term));
                 }
             }
             Record::Metadata(_) | Record::Crc(_) => {}
         }
+    }
+
+    /// Index of the last entry that only a snapshot has.
+    fn gap(&self) -> u64 {
+        self.replacement.map_or(self.gap, |(index, _)| index)
     }
 
     fn newest_up_to(&self, limit: u64) -> u64 {

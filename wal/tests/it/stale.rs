@@ -88,3 +88,39 @@ fn a_snapshot_of_an_entry_that_is_there_keeps_what_follows() {
     let (recovery, entries) = open_at(&disk, 12, 1);
     assert_eq!((recovery.last_index, entries), (13, vec![(13, 2)]));
 }
+
+#[test]
+fn a_snapshot_that_has_replaced_the_log_counts_without_a_commit_index() {
+    for (index, following) in [(3, 1), (3, 0), (5, 1), (9, 0)] {
+        let disk = SimDisk::new(1);
+        let mut wal = create(&disk);
+        append(&mut wal, 1..=5, 1, 0);
+        wal.save_snapshot(&SnapshotMark::new(index, 2)).unwrap();
+        append(&mut wal, index + 1..=index + following, 2, 0);
+        drop(wal);
+        assert_eq!(open_newest(&disk), (index + following, vec![2; following as usize]));
+    }
+}
+
+#[test]
+fn a_snapshot_does_not_count_if_the_former_log_was_continued() {
+    for (index, next, terms) in
+        [(3, 6, vec![1; 6]), (5, 6, vec![1; 6]), (9, 6, vec![1; 6]), (3, 2, vec![1; 2])]
+    {
+        let disk = SimDisk::new(1);
+        let mut wal = create(&disk);
+        append(&mut wal, 1..=5, 1, 0);
+        wal.save_snapshot(&SnapshotMark::new(index, 2)).unwrap();
+        drop(wal);
+        let opening = Wal::open(Arc::new(disk.clone()), "wal", 0, 0, Options::default()).unwrap();
+        append(&mut opening.finish().unwrap().0, next..=next, 1, 0);
+        assert_eq!(open_newest(&disk), (next, terms));
+    }
+}
+
+/// The last index and the terms of the entries after `open_or_create`.
+fn open_newest(disk: &SimDisk) -> (u64, Vec<u64>) {
+    let opening = Wal::open_or_create(Arc::new(disk.clone()), "wal", b"", Options::default()).unwrap();
+    let (wal, _, entries) = opening.read_all().unwrap();
+    (wal.last_index(), entries.iter().map(|entry| entry.term).collect())
+}
