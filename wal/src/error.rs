@@ -299,6 +299,8 @@ pub enum Torn {
     UnwrittenLengthField,
     /// The newest segment was never written.
     UnwrittenSegment,
+    /// A failed write has ended within the record. Only zeros follow.
+    UnwrittenEnd,
 }
 
 impl fmt::Display for Torn {
@@ -311,6 +313,7 @@ impl fmt::Display for Torn {
             Self::UnwrittenSector => f.write_str("a record with a sector that was never written"),
             Self::UnwrittenLengthField => f.write_str("a record whose length field was never written"),
             Self::UnwrittenSegment => f.write_str("a new segment to which nothing was written"),
+            Self::UnwrittenEnd => f.write_str("a record whose end was never written"),
         }
     }
 }

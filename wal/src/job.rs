@@ -56,8 +56,8 @@ pub(crate) fn write(file: &dyn File, bytes: &[u8], offset: u64) -> Result<(), Fa
         return Ok(());
     }
     let Err(source) = file.write_all_at(bytes, offset) else { return Ok(()) };
-    // A write that ends within a sector looks like damage at the next start, so remove its part. A full disk ends a write
-    // at a block, and the truncation would give the reserved space away.
+    // Remove a part that ends within a sector. It looks like damage to etcd, and also here if a power cut keeps only later sectors
+    // of the next attempt. A full disk ends a write at a block, and the truncation would give the reserved space away.
     if !is_no_space(&source) && file.set_len(offset).is_ok() {
         file.sync_data().map_err(Failure::NotSynced)?;
     }

@@ -6,13 +6,16 @@
 //!
 //! After a power cut, any 512-byte sectors of the last unsynced write may be missing. They still contain the zeros of
 //! preallocation up to the end of the sector. An invalid record in the last segment is therefore treated as a torn
-//! write if it extends into a sector of zeros. Every other invalid record is damage. A length field lies within one
-//! sector, so it is either complete or zero. The frames of etcd 2 are not aligned, so this does not apply to its logs.
+//! write if it extends into a sector of zeros. A length field lies within one sector, so it is either complete or zero.
+//! The frames of etcd 2 are not aligned, so this does not apply to its logs.
 //!
-//! A valid record can also contain a sector of zeros. A single flipped bit would then make it look torn, and all later
+//! A write that fails can end at any byte. A record is therefore also torn if zeros reach from within it to the end of
+//! the file, and other bytes in their place could match its CRC. Every other invalid record is damage.
+//!
+//! A valid record can also contain such zeros. A single flipped bit would then make it look torn, and all later
 //! records would be lost. Therefore records of up to 4 KiB are tested with each of their bits inverted. If one variant
 //! matches the CRC chain, the record is damaged. In larger records, accidental matches would be too frequent, so those
-//! with a sector of zeros remain ambiguous. The same applies to a sector with a single set bit that was lost.
+//! with such zeros remain ambiguous. The same applies to zeros in place of a single set bit.
 //!
 //! A length field of zero normally marks the end of the log. It could also be a field whose only set bit was flipped,
 //! which would hide all later records. A flipped high bit can make a record exceed the end of the file, like a torn
@@ -32,7 +35,7 @@ use crate::entry::Entry;
 use crate::error::{Damage, Error, Result, Torn};
 use crate::frame::{LENGTH_FIELD_LEN, LengthField, RECORD_HEAD_MAX, parse_record, parse_start};
 use crate::record::{BadRecord, Kind, Record};
-use crate::torn::{SECTOR_LEN, is_one_bit_off, sector_end, unwritten_sectors};
+use crate::torn::{SECTOR_LEN, is_one_bit_off, sector_end, unwritten_end, unwritten_sectors};
 
 /// Number of bytes to read at once (1 MiB). Larger records need a block of their own size, which is limited by the
 /// file size.
@@ -178,8 +181,8 @@ impl SegmentReader {
         match bad {
             BadRecord::Unreadable(damage) => {
                 self.check_length_field(raw)?;
-                if is_last && self.is_torn(LengthField::from_raw(raw))? {
-                    return Ok(Step::End { offset, torn: Some(Torn::UnwrittenSector) });
+                if is_last && let torn @ Some(_) = self.find_tear(LengthField::from_raw(raw), &damage)? {
+                    return Ok(Step::End { offset, torn });
                 }
                 Err(self.damaged(damage))
             }
@@ -190,20 +193,27 @@ impl SegmentReader {
         }
     }
 
-    /// Whether the invalid record at the current offset is a torn write.
-    fn is_torn(&mut self, field: LengthField) -> Result<bool> {
+    /// Returns the kind of torn write that explains the invalid record at the current offset, if there is one.
+    fn find_tear(&mut self, field: LengthField, damage: &Damage) -> Result<Option<Torn>> {
         if field.record_len == 0 {
             // The length field stands for an empty record, so only the field itself was written or damaged.
-            return Ok(true);
+            return Ok(Some(Torn::UnwrittenSector));
         }
         let body_offset = self.offset + LENGTH_FIELD_LEN as u64;
         let sectors_end = sector_end(body_offset + field.body_len(), self.file_len);
         let start = self.fill((sectors_end - self.offset) as usize)? + LENGTH_FIELD_LEN;
         let bytes = &self.block[start..start + (sectors_end - body_offset) as usize];
-        let unwritten = unwritten_sectors(bytes, body_offset);
+        let mut unwritten = unwritten_sectors(bytes, body_offset);
+        let torn = if unwritten.is_empty() { Torn::UnwrittenEnd } else { Torn::UnwrittenSector };
         let record = &bytes[..field.record_len.min(field.body_len()) as usize];
-        Ok(!unwritten.is_empty()
-            && !is_one_bit_off(record, &unwritten, |record| self.continues_chain(record)))
+        if let Some(end) = unwritten_end(record, damage)
+            && is_zero(&self.path, &*self.file, body_offset + end.end as u64, self.file_len)?
+        {
+            unwritten.push(end);
+        }
+        let is_torn = !unwritten.is_empty()
+            && !is_one_bit_off(record, &unwritten, |record| self.continues_chain(record));
+        Ok(is_torn.then_some(torn))
     }
 
     /// Whether these bytes are a record that matches the CRC chain.

@@ -1,6 +1,12 @@
-//! Distinguishes records that were torn by a power cut from records with a flipped bit.
+//! Distinguishes records that were torn by a power cut or a failed write from records with a flipped bit.
 
 use std::ops::Range;
+
+use crate::error::Damage;
+use crate::frame::RECORD_HEAD_MAX;
+
+/// The polynomial of CRC-32C, with its bits reversed.
+const POLYNOMIAL: u32 = 0x82f6_3b78;
 
 /// Size of a sector in bytes, the unit that disks write completely or not at all.
 pub(crate) const SECTOR_LEN: u64 = 512;
@@ -23,6 +29,22 @@ pub(crate) fn unwritten_sectors(bytes: &[u8], file_offset: u64) -> Vec<Range<usi
         .chain(starts.map(|start| start..bytes.len().min(start + SECTOR_LEN as usize)))
         .filter(|sector| !sector.is_empty() && bytes[sector.clone()].iter().all(|b| *b == 0))
         .collect()
+}
+
+/// Returns the zeros at the end of an invalid record, if other bytes in their place could make it valid.
+pub(crate) fn unwritten_end(record: &[u8], damage: &Damage) -> Option<Range<usize>> {
+    let zeros = record.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)..record.len();
+    let could_fit = match *damage {
+        // Four bytes can give any CRC.
+        Damage::Crc { .. } if zeros.len() >= 4 => true,
+        // The CRC is linear, so its inverse over the difference gives the missing bytes.
+        Damage::Crc { expected, found } => {
+            let back = |crc: u32, _| if crc >> 31 == 1 { (crc ^ POLYNOMIAL) << 1 | 1 } else { crc << 1 };
+            (0..8 * zeros.len()).fold(expected ^ found, back) >> (8 * zeros.len()) == 0
+        }
+        _ => zeros.start < RECORD_HEAD_MAX,
+    };
+    (could_fit && !zeros.is_empty()).then_some(zeros)
 }
 
 /// Whether the record becomes valid by inverting one bit outside `unwritten`. Sectors in `unwritten` are excluded,

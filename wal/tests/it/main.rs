@@ -7,6 +7,7 @@ mod crash;
 mod damage;
 mod directories;
 mod edits;
+mod failed_writes;
 mod journal;
 mod random;
 mod roundtrip;
