@@ -226,6 +226,8 @@ impl DiskStorage {
             self.wal.append(&Default::default(), &[entry.into()])?;
             self.entries.push(entry, bookmark);
         }
+        // The hard state may begin a segment, which syncs only the records before it.
+        let needs_sync = self.wal.needs_sync();
         if state.commit > self.hard_state().commit {
             self.append_state(state)?;
         }
@@ -234,7 +236,7 @@ impl DiskStorage {
         if snapshot.is_some() {
             self.sync()?;
             self.remove_old_files()?;
-        } else if self.wal.needs_sync() || commits_change {
+        } else if needs_sync || commits_change {
             self.sync()?;
         }
         Ok(())

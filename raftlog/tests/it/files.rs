@@ -204,3 +204,14 @@ fn ancestors_that_were_never_synced_survive_a_power_cut() {
     open(&disk).write(None, &[entry(1, 1)], Some(HardState { term: 1, vote: 1, commit: 0 })).unwrap();
     assert!((0..20).all(|seed| open(&disk.after_power_cut(seed)).last_index() == Ok(1)));
 }
+
+#[test]
+fn a_commit_index_is_durable_with_its_entries_also_in_a_new_segment() {
+    let mut disk = SimDisk::new(1);
+    for index in 1..20 {
+        let mut storage = open(&disk).unwrap();
+        assert_eq!(storage.hard_state().commit, index - 1);
+        storage.write(None, &[entry(index, 1)], Some(HardState { term: 1, vote: 1, commit: index })).unwrap();
+        disk = disk.after_power_cut(index);
+    }
+}
