@@ -17,6 +17,8 @@ mod ctl_import_json;
 mod ctl_import_v2;
 #[cfg(feature = "ctl")]
 mod ctl_wal_request;
+#[cfg(any(feature = "raftlog", feature = "wal"))]
+mod faults;
 #[cfg(feature = "front")]
 mod front_limits;
 #[cfg(feature = "lease")]
@@ -35,6 +37,8 @@ mod peer_stream;
 mod raft_message;
 #[cfg(feature = "raft")]
 mod raft_step;
+#[cfg(feature = "raftlog")]
+mod raftlog_faults;
 #[cfg(feature = "replica")]
 mod replica_descriptor;
 #[cfg(feature = "snap")]
@@ -47,6 +51,8 @@ mod tls_certificate;
 mod tls_files;
 #[cfg(feature = "v2")]
 mod v2_requests;
+#[cfg(feature = "wal")]
+mod wal_faults;
 #[cfg(feature = "wal")]
 mod wal_open;
 #[cfg(feature = "wal")]
@@ -92,6 +98,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("raft_message", raft_message::run),
     #[cfg(feature = "raft")]
     ("raft_step", raft_step::run),
+    #[cfg(feature = "raftlog")]
+    ("raftlog_faults", raftlog_faults::run),
     #[cfg(feature = "replica")]
     ("replica_descriptor", replica_descriptor::run),
     #[cfg(feature = "snap")]
@@ -104,6 +112,8 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("tls_files", tls_files::run),
     #[cfg(feature = "v2")]
     ("v2_requests", v2_requests::run),
+    #[cfg(feature = "wal")]
+    ("wal_faults", wal_faults::run),
     #[cfg(feature = "wal")]
     ("wal_open", wal_open::run),
     #[cfg(feature = "wal")]
