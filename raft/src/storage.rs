@@ -73,6 +73,27 @@ pub struct InitialState {
 /// Entries before [`first_index`](Self::first_index) are compacted, but the term of the last compacted one stays
 /// available. Returned entries are shared and never modified. A request outside the log must return an error, never a
 /// wrong entry.
+///
+/// # Examples
+///
+/// The answers of a storage that has compacted two of its four entries:
+///
+/// ```
+/// use stanchion_raft::{ConfState, Entry, MemStorage, Storage, StorageError};
+///
+/// let mut storage = MemStorage::new();
+/// storage.append(&[1, 2, 3, 4].map(|index| Entry { index, term: 7, ..Entry::normal("data") }))?;
+/// storage.create_snapshot(2, ConfState::new(&[1], &[]), "state")?;
+/// storage.compact(2)?;
+///
+/// assert_eq!((storage.first_index()?, storage.last_index()?), (3, 4));
+/// assert_eq!((storage.snapshot()?.metadata.index, storage.term(2)?), (2, 7));
+/// assert_eq!(storage.term(1), Err(StorageError::Compacted { index: 1, first: 3 }));
+/// let mut entries = Vec::new();
+/// storage.entries(3, 5, 0, &mut entries)?;
+/// assert_eq!(entries.len(), 1, "the first entry may exceed the limit");
+/// # Ok::<(), StorageError>(())
+/// ```
 pub trait Storage {
     /// Returns the hard state and the configuration to start from.
     ///

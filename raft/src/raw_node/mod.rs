@@ -25,6 +25,31 @@ use crate::trace::TraceEvent;
 ///
 /// It never blocks and reads no clock. The seed in its configuration is the only source of randomness, so equal calls
 /// give equal outputs. A model checker can clone a node to try several inputs; only one clone may take part in a group.
+///
+/// # Examples
+///
+/// A group of one elects itself, and commits a proposal. [`Ready`] has an example with messages.
+///
+/// ```
+/// use stanchion_raft::{ConfState, Config, MemStorage, RawNode};
+///
+/// let storage = MemStorage::with_conf_state(ConfState::new(&[1], &[]));
+/// let (mut node, mut text) = (RawNode::new(&Config::new(1), storage)?, Vec::new());
+/// while text.is_empty() {
+///     node.tick()?; // in a real node, at a steady pace
+///     if node.is_leader() {
+///         node.propose("hello")?;
+///     }
+///     while node.has_ready() {
+///         let ready = node.ready()?;
+///         node.storage_mut().save(&ready)?;
+///         ready.committed_entries.iter().for_each(|entry| text.extend_from_slice(&entry.data));
+///         node.advance(ready)?;
+///     }
+/// }
+/// assert_eq!(text, b"hello");
+/// # Ok::<(), stanchion_raft::Error>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct RawNode<S> {
     raft: Raft<S>,
@@ -112,6 +137,36 @@ impl<S: Storage> RawNode<S> {
     ///
     /// # Errors
     /// [`Error::ProposalDropped`] with the reason.
+    ///
+    /// # Examples
+    ///
+    /// The change takes effect when the caller applies its entry.
+    ///
+    /// ```
+    /// use stanchion_raft::{ConfChange, ConfChangeType, ConfChangeV2, ConfState, Config, Error, MemStorage, RawNode};
+    ///
+    /// fn work(node: &mut RawNode<MemStorage>) -> Result<(), Error> {
+    ///     while node.has_ready() {
+    ///         let ready = node.ready()?; // a real node also sends its messages
+    ///         node.storage_mut().save(&ready)?;
+    ///         for entry in &ready.committed_entries {
+    ///             if let Some(change) = ConfChangeV2::from_entry(entry)? {
+    ///                 node.apply_conf_change(change)?;
+    ///             }
+    ///         }
+    ///         node.advance(ready)?;
+    ///     }
+    ///     Ok(())
+    /// }
+    ///
+    /// let mut node = RawNode::new(&Config::new(1), MemStorage::with_conf_state(ConfState::new(&[1], &[])))?;
+    /// node.campaign()?;
+    /// work(&mut node)?;
+    /// node.propose_conf_change(&ConfChange::new(ConfChangeType::AddLearnerNode, 2))?;
+    /// work(&mut node)?;
+    /// assert_eq!(node.conf_state(), ConfState::new(&[1], &[2]));
+    /// # Ok::<(), Error>(())
+    /// ```
     pub fn propose_conf_change(&mut self, change: &ConfChange) -> Result<(), Error> {
         self.propose_batch(vec![change.to_entry()])
     }

@@ -27,6 +27,29 @@ use crate::storage::Storage;
 ///
 /// In asynchronous mode, messages to [`LOCAL_APPEND_THREAD`] and [`LOCAL_APPLY_THREAD`] contain everything to store or
 /// apply. The fields hold the same data for inspection.
+///
+/// # Examples
+///
+/// Two nodes elect a leader, and apply its first entry.
+///
+/// ```
+/// use stanchion_raft::{ConfState, Config, MemStorage, RawNode};
+///
+/// let node = |id| RawNode::new(&Config::new(id), MemStorage::with_conf_state(ConfState::new(&[1, 2], &[])));
+/// let (mut nodes, mut network, mut applied) = ([node(1)?, node(2)?], Vec::new(), Vec::new());
+/// nodes[0].campaign()?;
+/// while let Some(node) = nodes.iter_mut().find(|node| node.has_ready()) {
+///     let mut ready = node.ready()?;
+///     network.append(&mut ready.messages); // 1
+///     node.storage_mut().save(&ready)?; // 2
+///     network.append(&mut ready.messages_after_persist); // 3
+///     applied.extend(ready.committed_entries.iter().map(|entry| (node.id(), entry.index))); // 4
+///     node.advance(ready)?; // 5
+///     network.drain(..).try_for_each(|message| nodes[message.to as usize - 1].step(message))?;
+/// }
+/// assert_eq!(applied, [(1, 1), (2, 1)]);
+/// # Ok::<(), stanchion_raft::Error>(())
+/// ```
 #[derive(Debug)]
 #[must_use = "a ready holds entries to persist and messages to send"]
 pub struct Ready {
