@@ -215,3 +215,24 @@ fn a_commit_index_is_durable_with_its_entries_also_in_a_new_segment() {
         disk = disk.after_power_cut(index);
     }
 }
+
+/// Commit 4e9891c4 has written these files.
+#[test]
+fn a_directory_of_format_1_opens_and_continues() {
+    let disk = SimDisk::new(1);
+    for folder in ["", "wal", "snap"] {
+        let target = Path::new("node").join(folder);
+        disk.create_dir_all(&target, 0o700).unwrap();
+        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/raftlog-1").join(folder);
+        for path in source.read_dir().unwrap().map(|it| it.unwrap().path()).filter(|it| it.is_file()) {
+            let file = disk.open(&target.join(path.file_name().unwrap()), OpenOptions::create()).unwrap();
+            file.write_all_at(&std::fs::read(path).unwrap(), 0).unwrap();
+        }
+    }
+    let mut storage = open(&disk).unwrap();
+    assert_eq!((storage.hard_state().commit, storage.snapshot().unwrap().data), (4, "state".into()));
+    assert_eq!(crate::all_entries(&storage), [entry(4, 1), entry(5, 1)]);
+    fill(&mut storage, 40);
+    drop(storage);
+    assert_eq!(open(&disk).unwrap().last_index(), Ok(40));
+}
