@@ -3,9 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use stanchion_raft::{
-    self as raft, ConfChangeV2, Config, Entry, Message, RawNode, ReadState, Ready, Snapshot,
-};
+use stanchion_raft::{self as raft, ConfChangeV2, Config, Entry, Message, RawNode, ReadState, Snapshot};
 
 use crate::{Cause, DiskStorage, Error, Result};
 
@@ -93,13 +91,10 @@ impl<M: StateMachine> Node<M> {
             return Err(Error::Stopped);
         }
         while self.raft.has_ready() {
-            let mut ready = stored_ready(&mut self.raft, |raft, message| {
-                if message.snapshot.is_some() {
-                    // If the snapshot is lost, the follower rejects the next append, and the leader sends it again.
-                    raft.report_snapshot(message.to, true);
-                }
-                send(message);
-            })?;
+            let mut ready = self.raft.ready()?;
+            self.send_all(&mut ready.messages, &mut send);
+            self.raft.storage_mut().save(&ready)?;
+            self.send_all(&mut ready.messages_after_persist, &mut send);
             if let Some(snapshot) = &ready.snapshot {
                 self.restore(snapshot)?;
             }
@@ -123,6 +118,16 @@ impl<M: StateMachine> Node<M> {
         }
         self.is_stopped = false;
         Ok(())
+    }
+
+    fn send_all(&mut self, messages: &mut Vec<Message>, send: &mut impl FnMut(Message)) {
+        for message in messages.drain(..) {
+            if message.snapshot.is_some() {
+                // If the snapshot is lost, the follower rejects the next append, and the leader sends it again.
+                self.raft.report_snapshot(message.to, true);
+            }
+            send(message);
+        }
     }
 
     fn restore(&mut self, snapshot: &Snapshot) -> Result<()> {
@@ -187,18 +192,6 @@ pub(crate) fn raw_node(config: &Config, storage: DiskStorage) -> Result<RawNode<
         config.max_inflight_bytes = INFLIGHT_BYTES.max(config.max_bytes_per_msg);
     }
     Ok(RawNode::new(&config, storage)?)
-}
-
-/// Takes the next ready, stores it, and sends its messages.
-pub(crate) fn stored_ready(
-    raft: &mut RawNode<DiskStorage>,
-    mut send: impl FnMut(&mut RawNode<DiskStorage>, Message),
-) -> Result<Ready> {
-    let mut ready = raft.ready()?;
-    ready.messages.drain(..).for_each(|message| send(raft, message));
-    raft.storage_mut().save(&ready)?;
-    ready.messages_after_persist.drain(..).for_each(|message| send(raft, message));
-    Ok(ready)
 }
 
 pub(crate) fn failed(index: u64) -> impl FnOnce(Cause) -> Error {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use stanchion_disk::{Disk, RealDisk, SnapshotId, anchor};
+use stanchion_disk::{Disk, OpenOptions, RealDisk, SnapshotId, anchor};
 use stanchion_raft::{
     ConfState, Entry, HardState, InitialState, Ready, Snapshot, SnapshotMetadata, Storage, StorageError,
 };
@@ -18,6 +18,8 @@ use crate::{Error, Result};
 
 /// Beginning of the log's metadata. The encoded first members follow.
 const FORMAT: &[u8] = b"stanchion-raftlog 1\n";
+/// Name of an empty file that marks a log which contradicts that of its group.
+const LOST: &str = "lost";
 /// Maximum size in bytes of the entries that are read together. It is raft's default size of a message.
 const RUN_SIZE: u64 = 1 << 20;
 
@@ -306,6 +308,19 @@ impl DiskStorage {
         self.sync()?;
         self.entries.compact(index, self.options.log_size);
         self.remove_old_files()
+    }
+
+    /// Fails if the log was ever found to contradict that of its group. `is_lost` durably notes this first.
+    pub(crate) fn check_lost(&self, is_lost: bool) -> Result<()> {
+        let (disk, dir) = (&self.options.disk, self.snapshots.dir());
+        let path = dir.join(LOST);
+        if is_lost {
+            // If this fails too, the loss is the error to report.
+            let _ = disk.open(&path, OpenOptions::create()).and_then(|_| disk.sync_dir(dir));
+        } else if !disk.exists(&path).map_err(|source| Error::Io { path, source })? {
+            return Ok(());
+        }
+        Err(Error::Lost { dir: dir.with_file_name(""), what: "entries that it had acknowledged".to_owned() })
     }
 
     pub(crate) fn take_read_failure(&mut self) -> Option<Error> {

@@ -1,14 +1,14 @@
 //! A replicated key-value service. Clients send one request in each line, and get one line back.
 mod store;
-
 use stanchion_raftlog::{Cause, Change, Handle, Settings, Tcp};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::{env, net::TcpListener, net::TcpStream, thread};
 
 fn main() -> Result<(), Cause> {
-    let usage = |_| "usage: replicated-kv ID DIR PEER_ADDRESS CLIENT_ADDRESS FIRST_MEMBERS";
+    let usage = |_| "usage: [MAY_CREATE=1] replicated-kv ID DIR PEER_ADDRESS CLIENT_ADDRESS FIRST_MEMBERS";
     let [_, id, dir, peer, client, members] = Vec::from_iter(env::args()).try_into().map_err(usage)?;
     let mut settings = Settings::new(id.parse().map_err(|_| "the ID must be a number")?, dir, &members);
+    settings.may_create = env::var("MAY_CREATE").is_ok_and(|value| value == "1");
     settings.raft.election_ticks = env::var("ELECTION_TICKS").map_or(Ok(10), |ticks| ticks.parse())?;
     let node = Handle::start(settings, Tcp::bind(&peer)?, store::Store::new()).map_err(|e| e.to_string())?;
     let (listener, shared) = (TcpListener::bind(&client)?, node.clone());

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use stanchion_raft::{ConfChangeType, RawNode, proto::is_local_thread, tracker::ProgressState};
+use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
+use stanchion_raft::{ConfChange, RawNode, proto::is_local_thread, tracker::ProgressState};
 
 use crate::{DiskStorage, Error, Refusal, Result};
 
@@ -17,6 +18,8 @@ pub enum Change {
     Add(u64, String),
     /// Makes a learner a voter, if it has caught up.
     Promote(u64),
+    /// Gives a member another address, if the quorum does not need it meanwhile.
+    Move(u64, String),
     /// Removes a member, if a majority of the other voters follows the leader.
     Remove(u64),
 }
@@ -52,29 +55,34 @@ pub(super) fn print(addresses: &Addresses) -> String {
 pub(super) fn verdict(
     raft: &RawNode<DiskStorage>,
     addresses: &Addresses,
-    (kind, id, address): (ConfChangeType, u64, &str),
+    &ConfChange { change_type: kind, node_id: id, id: needed, .. }: &ConfChange,
+    address: &str,
 ) -> Option<Result<(), Refusal>> {
     let (status, mut voters, known) = (raft.status(), raft.conf_state().voters, addresses.get(&id));
     let follows = |id| {
         let peer = raft.peer(id).filter(|peer| peer.recent_active && peer.state == ProgressState::Replicate);
-        id == status.id || peer.is_some_and(|peer| peer.next > status.hard_state.commit)
+        id == status.id
+            || peer.is_some_and(|peer| peer.match_index >= needed && peer.next > status.hard_state.commit)
     };
     let refuse = |refusal| Some(Err(refusal));
     match kind {
         _ if status.pending_conf_index > status.applied => return refuse(Refusal::ChangeInProgress),
-        ConfChangeType::AddLearnerNode if !is_valid(id, address) => return refuse(Refusal::InvalidMember),
-        ConfChangeType::AddLearnerNode if known.is_some_and(|known| known == address) => return Some(Ok(())),
-        ConfChangeType::AddLearnerNode => {
-            let is_used = known.is_some() || addresses.values().any(|other| other == address);
-            return is_used.then_some(Err(Refusal::InUse));
+        AddLearnerNode | UpdateNode if !is_valid(id, address) => return refuse(Refusal::InvalidMember),
+        AddLearnerNode | UpdateNode if known.is_some_and(|known| known == address) => return Some(Ok(())),
+        AddLearnerNode | UpdateNode if addresses.values().any(|it| it == address) => {
+            return refuse(Refusal::InUse);
         }
-        ConfChangeType::RemoveNode if known.is_some_and(String::is_empty) => return Some(Ok(())),
+        AddLearnerNode => return known.map(|_| Err(Refusal::InUse)),
+        RemoveNode if known.is_some_and(String::is_empty) => return Some(Ok(())),
         _ if raft.peer(id).is_none() => return refuse(Refusal::NoMember),
-        ConfChangeType::RemoveNode if voters == [id] => return refuse(Refusal::LastVoter),
-        ConfChangeType::RemoveNode => voters.retain(|voter| *voter != id),
-        _ if voters.contains(&id) => return Some(Ok(())),
-        _ if !follows(id) => return refuse(Refusal::Lagging),
-        _ => voters.push(id),
+        RemoveNode if voters == [id] => return refuse(Refusal::LastVoter),
+        RemoveNode => voters.retain(|voter| *voter != id),
+        UpdateNode if voters == [id] => return None,
+        UpdateNode => {}
+        AddNode if voters.contains(&id) => return Some(Ok(())),
+        AddNode if !follows(id) => return refuse(Refusal::Lagging),
+        AddNode => voters.push(id),
     }
-    (voters.iter().filter(|id| follows(**id)).count() <= voters.len() / 2).then_some(Err(Refusal::Lagging))
+    let sound = voters.iter().filter(|voter| follows(**voter) && (kind, id) != (UpdateNode, **voter));
+    (sound.count() <= voters.len() / 2).then_some(Err(Refusal::Lagging))
 }

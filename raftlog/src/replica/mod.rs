@@ -5,9 +5,10 @@ mod requests;
 mod service;
 mod snapshots;
 
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
-use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
+use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
 use stanchion_raft::{self as raft, ConfChange, ConfState, Config, Entry, Message, MessageType, RawNode};
 
 pub use self::members::Change;
@@ -15,8 +16,8 @@ pub use self::service::{COMMAND_LEN_MAX, Failure, Refusal, Service, SnapshotWrit
 pub use self::snapshots::{Finished, Job, Snapshots};
 
 use self::members::Addresses;
-use self::requests::{Requests, Tag, VERDICTS};
-use crate::node::{failed, raw_node, stored_ready};
+use self::requests::{Requests, Tag};
+use crate::node::{failed, raw_node};
 use crate::{DiskStorage, Error, Options, Result};
 
 /// Beginning of the log's metadata. The node's ID in 8 little-endian bytes and the list of the first members follow.
@@ -33,6 +34,9 @@ pub struct Settings {
     pub raft: Config,
     /// Settings of the storage.
     pub storage: Options,
+    /// Whether an empty directory becomes a new node; false by default. Set it only for the first start with this ID. A node that starts
+    /// again without its files can undo acknowledged writes.
+    pub may_create: bool,
     dir: PathBuf,
     members: String,
 }
@@ -41,11 +45,12 @@ impl Settings {
     /// The defaults for the node `id` with its files in `dir`.
     ///
     /// `members` has the form `1=host:port,2=host:port`. At a node's first start, it lists the first members of the group, also if the
-    /// node joins later. This list identifies the group. At later starts, it only overrides the addresses of the members in it.
+    /// node joins later. This list identifies the group. At later starts, an address that differs from it overrides the stored one.
     pub fn new(id: u64, dir: impl Into<PathBuf>, members: &str) -> Self {
         Self {
             raft: Config::new(id),
             storage: Options::default(),
+            may_create: false,
             dir: dir.into(),
             members: members.to_owned(),
         }
@@ -64,9 +69,13 @@ pub struct Replica<S: Service> {
     applied: u64,
     /// Term of the last applied entry, or of a later snapshot.
     applied_term: u64,
+    /// The entries behind it that raft has returned. Their changes of the members are in force.
+    committed: VecDeque<Entry>,
     requests: Requests<S>,
+    /// Appends that only commit the leader's own commands, by receiver. No follower waits for them, so they leave with the next message.
+    held: BTreeMap<u64, Message>,
     group: String,
-    /// The replicated addresses, and those of the settings.
+    /// The replicated addresses, and those of the settings that differ from the first ones.
     stored: Addresses,
     given: Addresses,
     snapshots: Snapshots,
@@ -85,10 +94,16 @@ impl<S: Service> Replica<S> {
     /// # Errors
     /// [`Error::Settings`], and the errors of [`DiskStorage::open`] and [`Node::new`](crate::Node::new).
     pub fn open(settings: Settings, session: u64, service: S) -> Result<Self> {
-        let Settings { raft: config, storage, dir, members } = settings;
+        let Settings { raft: config, storage, may_create, dir, members } = settings;
         config.validate().map_err(raft::Error::from)?;
-        let (given, mut stored) = (members::parse(members.as_bytes(), false)?, Addresses::new());
-        let new = || Ok([FORMAT, &config.id.to_le_bytes(), members::print(&given).as_bytes()].concat());
+        let (mut given, mut stored) = (members::parse(members.as_bytes(), false)?, Addresses::new());
+        let new = || {
+            let remedy = "mount its disk, replace the node, or set `may_create` if this ID has never started";
+            let metadata = [FORMAT, &config.id.to_le_bytes(), members::print(&given).as_bytes()].concat();
+            may_create
+                .then_some(metadata)
+                .ok_or(Error::Settings(format!("{} has no log; {remedy}", dir.display())))
+        };
         let mut storage = DiskStorage::open_as(&dir, storage, FORMAT, new, |metadata| {
             let Some((&owner, first)) = metadata.split_first_chunk() else { return Ok(None) };
             let (owner, id, dir) = (u64::from_le_bytes(owner), config.id, dir.display());
@@ -100,6 +115,8 @@ impl<S: Service> Replica<S> {
             stored = members::parse(first, false)?;
             Ok(Some(ConfState::new(&stored.keys().copied().collect::<Vec<_>>(), &[])))
         })?;
+        storage.check_lost(false)?;
+        given.retain(|id, address| stored.get(id) != Some(address));
         let (group, snapshot) = (members::print(&stored), storage.load_snapshot()?);
         let mut this = Self {
             snapshots: Snapshots { files: storage.share_files(), damage: Default::default() },
@@ -107,7 +124,9 @@ impl<S: Service> Replica<S> {
             raft: raw_node(&Config { seed: config.seed ^ session, ..config }, storage)?,
             service: Some(service),
             applied: 0,
+            committed: VecDeque::new(),
             applied_term: snapshot.metadata.term,
+            held: Default::default(),
             group,
             stored: if snapshot.is_empty() { stored } else { members::parse(&snapshot.data, true)? },
             given,
@@ -139,16 +158,19 @@ impl<S: Service> Replica<S> {
 
     /// Proposes a change of the members. `done` gets its result when this node has applied it.
     pub fn change(&mut self, change: Change, done: impl FnOnce(Result<(), Failure>) + Send + 'static) {
-        let (kind, id, address) = match change {
-            Change::Add(id, address) if members::is_valid(id, &address) => {
-                (AddLearnerNode, id, address.into())
+        let (change_type, node_id, address) = match change {
+            Change::Add(id, address) | Change::Move(id, address) if !members::is_valid(id, &address) => {
+                return done(Err(Refusal::InvalidMember.into()));
             }
-            Change::Add(..) => return done(Err(Refusal::InvalidMember.into())),
+            Change::Add(id, address) => (AddLearnerNode, id, address.into()),
+            Change::Move(id, address) => (UpdateNode, id, address.into()),
             Change::Promote(id) => (AddNode, id, Vec::new()),
             Change::Remove(id) => (RemoveNode, id, Vec::new()),
         };
+        // The leader counts only members that have acknowledged this index.
+        let id = self.raft.status().hard_state.commit;
         let change =
-            |tag: Tag| ConfChange { context: tag.append_to(address).into(), ..ConfChange::new(kind, id) };
+            |tag: Tag| ConfChange { id, change_type, node_id, context: tag.append_to(address).into() };
         self.requests.propose(|tag| change(tag).to_entry(), Box::new(|result| done(result.map(drop))));
     }
 
@@ -166,7 +188,7 @@ impl<S: Service> Replica<S> {
     /// Takes a message of another member. The network may lose and reorder messages, but must not duplicate them.
     ///
     /// # Errors
-    /// [`Error::Lost`] if the log contradicts that of the leader; the replica then stops. Log other errors, and continue.
+    /// [`Error::Lost`] if the log contradicts that of the leader; the replica then stops for good. Log other errors, and continue.
     pub fn step(&mut self, mut message: Message) -> Result<()> {
         if let Some(snapshot) = &message.snapshot {
             members::parse(&snapshot.data, true)?;
@@ -175,33 +197,32 @@ impl<S: Service> Replica<S> {
         if message.msg_type == MessageType::Prop {
             message.entries.iter_mut().for_each(|entry| self.review(entry));
         }
-        self.raft.step(message).map_err(|error| match error {
-            raft::Error::CommitBeyondLog { commit: index, .. }
-            | raft::Error::ConflictWithCommitted { index, .. } => {
+        match self.raft.step(message) {
+            Err(raft::Error::CommitBeyondLog { .. } | raft::Error::ConflictWithCommitted { .. }) => {
                 self.is_stopped = true;
-                let dir = self.snapshots.files.dir().with_file_name("");
-                Error::Lost { dir, what: format!("entry {index} of its group") }
+                self.raft.storage().check_lost(true)
             }
-            other => other.into(),
-        })
+            other => Ok(other?),
+        }
     }
 
-    /// Stores, sends and applies one batch. Returns false if there was none.
+    /// Stores, sends and applies one batch. Returns false if there was none. When `has_time` returns false, the remaining
+    /// commands wait for the next call, so that a slow service delays no heartbeat.
     ///
     /// A message with a snapshot travels with its state: see [`Snapshots`]. Report its fate with [`RawNode::report_snapshot`].
     ///
     /// # Errors
     /// Those of [`Node::work`](crate::Node::work). They stop the replica.
-    pub fn work(&mut self, mut send: impl FnMut(Message)) -> Result<bool> {
+    pub fn work(&mut self, mut send: impl FnMut(Message), has_time: impl Fn() -> bool) -> Result<bool> {
         self.guarded(|this| {
             this.check_reads()?;
             this.submit();
-            let has_ready = this.raft.has_ready();
-            if has_ready {
-                this.process_ready(&mut send)?;
+            this.raft.pause_apply(this.is_restoring() || !this.committed.is_empty());
+            let has_work = this.raft.has_ready() || !this.committed.is_empty();
+            match has_work {
+                true => this.process_ready(&mut send, has_time).map(|()| true),
+                false => this.apply(has_time).map(|()| false),
             }
-            this.service.iter().for_each(|service| this.requests.serve_reads(service, this.applied));
-            Ok(has_ready)
         })
     }
 
@@ -218,8 +239,7 @@ impl<S: Service> Replica<S> {
         if self.stored.get(&self.raft.id()).is_some_and(String::is_empty) {
             return self.requests.refuse(u64::MAX, &Refusal::Removed);
         }
-        if self.raft.leader() == raft::NONE || self.applied_term != self.raft.term() || self.service.is_none()
-        {
+        if self.raft.leader() == raft::NONE || self.applied_term != self.raft.term() || self.is_restoring() {
             return;
         }
         // The next tick repeats a request that is refused or lost.
@@ -250,58 +270,95 @@ impl<S: Service> Replica<S> {
         if entry.is_conf_change() && self.raft.is_leader() {
             let change = ConfChange::decode(entry.data.clone()).unwrap_or_default();
             let Some((address, tag)) = Tag::split(&change.context) else { return *entry = Entry::default() };
-            let parts = (change.change_type, change.node_id, str::from_utf8(address).unwrap_or_default());
-            let verdict = members::verdict(&self.raft, &self.stored, parts);
-            *entry = verdict.map_or(change.to_entry(), |verdict| {
-                let verdict =
-                    VERDICTS.iter().position(|it| *it == verdict).expect("each verdict is listed") as u8;
-                Entry::normal(Tag { verdict, ..tag }.append_to(Vec::new()))
-            });
+            let verdict =
+                members::verdict(&self.raft, &self.stored, &change, &String::from_utf8_lossy(address));
+            *entry = verdict.map_or(change.to_entry(), |verdict| Entry::normal(tag.with_verdict(&verdict)));
         }
     }
 
-    fn process_ready(&mut self, send: &mut impl FnMut(Message)) -> Result<()> {
-        let ready = stored_ready(&mut self.raft, |raft, message| match &message.snapshot {
-            // The receiver would refuse it. A job writes one that names the new member.
-            Some(old) if !old.metadata.conf_state.contains(message.to) => {
-                raft.report_snapshot(message.to, false)
-            }
-            _ => send(message),
-        })?;
+    fn process_ready(&mut self, send: &mut impl FnMut(Message), has_time: impl Fn() -> bool) -> Result<()> {
+        let mut ready = self.raft.ready()?;
+        self.send_early(&mut ready, send);
+        ready.read_states.iter().for_each(|state| self.requests.confirm(state));
+        // A majority has the committed commands, so they need not wait for this sync. A change waits for its commit index.
+        let commands = ready.committed_entries.iter().take_while(|entry| !entry.is_conf_change()).count();
+        self.committed.extend(ready.committed_entries.drain(..commands));
+        self.apply(has_time)?;
+        self.raft.storage_mut().save(&ready)?;
+        // A learner acknowledges nothing during a restore, so that it is not promoted before it can serve.
+        let is_silent =
+            self.is_restoring() && self.raft.peer(self.raft.id()).is_some_and(|own| own.is_learner);
+        ready
+            .messages_after_persist
+            .drain(..)
+            .filter(|it| !is_silent || it.msg_type != MessageType::AppResp)
+            .for_each(send);
         if let Some(snapshot) = &ready.snapshot {
             (self.stored, self.applied_term) =
                 (members::parse(&snapshot.data, true)?, snapshot.metadata.term);
+            self.committed.clear();
             self.requests.abandon(u64::MAX);
-            self.raft.pause_apply(true);
         }
-        ready.committed_entries.iter().try_for_each(|entry| self.apply(entry))?;
-        ready.read_states.iter().for_each(|state| self.requests.confirm(state));
+        for entry in ready.committed_entries.drain(..) {
+            let entry = if entry.is_conf_change() { self.apply_change(entry)? } else { entry };
+            self.committed.push_back(entry);
+        }
         Ok(self.raft.advance(ready)?)
     }
 
-    fn apply(&mut self, entry: &Entry) -> Result<()> {
-        if entry.term > self.applied_term {
-            self.requests.abandon(u64::MAX);
-        }
-        if entry.is_conf_change() {
-            let change = ConfChange::decode(entry.data.clone()).map_err(raft::Error::from)?;
-            self.raft.apply_conf_change(change.clone())?;
-            if let Some((address, tag)) = Tag::split(&change.context) {
-                if matches!(change.change_type, AddLearnerNode | RemoveNode) {
-                    self.stored.insert(change.node_id, String::from_utf8_lossy(address).into_owned());
+    /// Sends the messages that do not wait for the sync.
+    fn send_early(&mut self, ready: &mut raft::Ready, send: &mut impl FnMut(Message)) {
+        let is_own = !ready.committed_entries.is_empty()
+            && ready.committed_entries.iter().all(|it| self.requests.is_own(it));
+        for message in ready.messages.drain(..) {
+            let held = self.held.remove(&message.to).filter(|_| message.msg_type != MessageType::App);
+            held.into_iter().for_each(&mut *send);
+            match &message.snapshot {
+                // The receiver would refuse it. A job writes one that names the new member.
+                Some(old) if !old.metadata.conf_state.contains(message.to) => {
+                    self.raft.report_snapshot(message.to, false)
                 }
-                self.requests.complete(tag, Ok(None));
+                None if is_own && message.msg_type == MessageType::App && message.entries.is_empty() => {
+                    self.held.insert(message.to, message);
+                }
+                _ => send(message),
             }
-        } else if let Some((command, tag)) = Tag::split(&entry.data) {
-            let service = self.service.as_mut().expect("raft returns no entries during a restore");
-            let result = match VERDICTS.get(usize::from(tag.verdict)) {
-                Some(verdict) => verdict.clone().map(|()| None),
-                None => Ok(Some(service.apply(command).map_err(failed(entry.index))?)),
-            };
-            self.requests.complete(tag, result);
         }
-        (self.applied, self.applied_term) = (entry.index, entry.term);
+    }
+
+    /// Changes the members, and returns the entry with its result in place of the change.
+    fn apply_change(&mut self, entry: Entry) -> Result<Entry> {
+        let change = ConfChange::decode(entry.data).map_err(raft::Error::from)?;
+        self.raft.apply_conf_change(change.clone())?;
+        let (address, tag) = Tag::split(&change.context).unwrap_or_default();
+        if change.change_type != AddNode {
+            self.stored.insert(change.node_id, String::from_utf8_lossy(address).into_owned());
+        }
+        Ok(Entry { data: tag.with_verdict(&Ok(())).into(), ..entry })
+    }
+
+    /// Applies committed entries, at least one, and serves the reads that have waited for them.
+    fn apply(&mut self, has_time: impl Fn() -> bool) -> Result<()> {
+        let (Some(service), first) = (&mut self.service, self.applied + 1) else { return Ok(()) };
+        while let Some(entry) = self.committed.pop_front_if(|entry| entry.index == first || has_time()) {
+            if entry.term > self.applied_term {
+                self.requests.abandon(u64::MAX);
+            }
+            if let Some((command, tag)) = Tag::split(&entry.data) {
+                let result = match tag.verdict() {
+                    Some(verdict) => verdict.map(|()| None),
+                    None => Ok(Some(service.apply(command).map_err(failed(entry.index))?)),
+                };
+                self.requests.complete(tag, result);
+            }
+            (self.applied, self.applied_term) = (entry.index, entry.term);
+        }
+        self.requests.serve_reads(service, self.applied);
         Ok(())
+    }
+
+    fn is_restoring(&self) -> bool {
+        self.applied < self.raft.storage().snapshot_metadata().index
     }
 
     /// The list of the first members. Accept messages only from replicas with the same one.

@@ -7,7 +7,7 @@ use stanchion_raft::{Entry, ReadState};
 use crate::{Failure, Refusal, Service};
 
 /// The results that a leader appends in place of a change. Their positions are a part of the format.
-pub(super) static VERDICTS: [Result<(), Refusal>; 7] = [
+static VERDICTS: [Result<(), Refusal>; 7] = [
     Ok(()),
     Err(Refusal::ChangeInProgress),
     Err(Refusal::Lagging),
@@ -18,12 +18,12 @@ pub(super) static VERDICTS: [Result<(), Refusal>; 7] = [
 ];
 
 /// The last 17 bytes of a command, or of the context of a change or read.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Tag {
-    pub(super) session: u64,
-    pub(super) number: u64,
+    session: u64,
+    number: u64,
     /// A position in [`VERDICTS`], or 255 for a request.
-    pub(super) verdict: u8,
+    verdict: u8,
 }
 
 impl Tag {
@@ -32,6 +32,16 @@ impl Tag {
         data.extend_from_slice([self.session, self.number].map(u64::to_le_bytes).as_flattened());
         data.push(self.verdict);
         data
+    }
+
+    /// The data of an entry that ends this request with `verdict`.
+    pub(super) fn with_verdict(self, verdict: &Result<(), Refusal>) -> Vec<u8> {
+        let verdict = VERDICTS.iter().position(|it| it == verdict).expect("each verdict is listed") as u8;
+        Self { verdict, ..self }.append_to(Vec::new())
+    }
+
+    pub(super) fn verdict(self) -> Option<Result<(), Refusal>> {
+        VERDICTS.get(usize::from(self.verdict)).cloned()
     }
 
     pub(super) fn split(data: &[u8]) -> Option<(&[u8], Self)> {
@@ -48,7 +58,7 @@ type Done<S> = Box<dyn FnOnce(Result<Option<<S as Service>::Output>, Failure>) +
 type Query<S> = Box<dyn FnOnce(Result<&S, Failure>) + Send>;
 
 pub(super) struct Proposal<S: Service> {
-    pub(super) number: u64,
+    number: u64,
     pub(super) entry: Entry,
     pub(super) done: Done<S>,
     /// The tick from which it is not passed to raft any more.
@@ -91,6 +101,11 @@ impl<S: Service> Requests<S> {
         self.tag.number += 1;
         let (number, deadline) = (self.tag.number, self.now + self.timeout);
         self.queued.push_back(Proposal { number, entry: entry(self.tag), done, deadline });
+    }
+
+    pub(super) fn is_own(&self, entry: &Entry) -> bool {
+        !entry.is_conf_change()
+            && Tag::split(&entry.data).is_some_and(|(_, tag)| tag.session == self.tag.session)
     }
 
     pub(super) fn note_sent(&mut self, count: usize) {

@@ -17,7 +17,7 @@ pub trait Service: Send + 'static {
     /// The result of a command, for its proposer.
     type Output: Send + 'static;
 
-    /// Applies a committed command.
+    /// Applies a committed command. The node waits for this call, so it must take much less than an election timeout.
     fn apply(&mut self, command: &[u8]) -> Result<Self::Output, Cause>;
 
     /// Takes a view of the current state. The node waits for this call, so share large data, for example with `Arc`.
@@ -66,13 +66,17 @@ pub enum Refusal {
     #[error("another change of the members is in progress; repeat this one later")]
     ChangeInProgress,
     /// The learner, or too many of the voters that would remain, do not follow the leader.
-    #[error("the change needs members that are down or lag behind; repeat it when they have caught up")]
+    #[error(
+        "the change needs members that are down or lag behind; see the leader's status, and repeat it later"
+    )]
     Lagging,
     /// The ID or the address of a new member is invalid.
     #[error("a member needs an ID from 1 to 2^64 - 3, and an address of the form HOST:PORT")]
     InvalidMember,
     /// The ID was used before, or another member has the address.
-    #[error("the ID was used before, or another member has the address; choose a new one")]
+    #[error(
+        "the ID was used before, or another member has the address; use a new ID, or first remove or move that member"
+    )]
     InUse,
     /// No member has the ID.
     #[error("no member has this ID; the status lists the members")]

@@ -83,7 +83,7 @@ impl<S: Service> Replica<S> {
         let (newest, index) = (storage.snapshot_metadata(), storage.snapshot_metadata().index);
         // A new member refuses a snapshot that does not name it.
         let lacks_member = index > 0 && self.raft.peers().any(|peer| !newest.conf_state.contains(peer.id));
-        let job: Job<S> = if self.applied < index {
+        let job: Job<S> = if self.is_restoring() {
             let (mut service, snapshots) = (self.service.take()?, self.snapshots.clone());
             Box::new(move || {
                 snapshots.restore(index, &mut service)?;
@@ -102,9 +102,12 @@ impl<S: Service> Replica<S> {
         Some(job)
     }
 
-    /// Returns `None` while raft has the members of a leader's snapshot that is not restored yet.
+    /// Returns `None` while raft may have later members than the service: of committed entries, or of a leader's snapshot.
     fn write_job(&self) -> Option<Job<S>> {
-        self.raft.first_index().ok().filter(|first| *first <= self.applied + 1)?;
+        self.raft
+            .first_index()
+            .ok()
+            .filter(|first| *first <= self.applied + 1 && self.committed.is_empty())?;
         let (index, members, addresses) =
             (self.applied, self.raft.conf_state(), members::print(&self.stored));
         let (write, files) = (self.service.as_ref()?.snapshot(), self.snapshots.files.clone());
@@ -129,7 +132,6 @@ impl<S: Service> Replica<S> {
             }
             let index = storage.snapshot_metadata().index;
             (this.state_size, this.has_job) = (this.snapshots.files.open_stream(index)?.1, false);
-            this.raft.pause_apply(this.applied < index);
             Ok(())
         })
     }
@@ -138,6 +140,7 @@ impl<S: Service> Replica<S> {
     pub(super) fn check_reads(&mut self) -> Result<()> {
         let failure = self.raft.storage_mut().take_read_failure();
         let Some(error) = failure.or_else(|| self.snapshots.damage.lock().take()) else { return Ok(()) };
+        self.apply(|| true)?;
         if let Some(Ok(Finished(Outcome::Written { index, members, addresses }))) =
             self.write_job().map(|job| job())
         {

@@ -6,6 +6,8 @@ use std::sync::mpsc::{Receiver, Sender};
 use std::thread::{self, Scope};
 use std::time::{Duration, Instant};
 
+use stanchion_raft::Message;
+
 use super::network::{Event, Network};
 use crate::{Error, Finished, Replica, Result, Service};
 
@@ -56,13 +58,14 @@ impl<S: Service> Driver<S> {
     }
 
     fn work<'s>(&mut self, jobs: &'s Scope<'s, '_>) -> Result<bool> {
-        let mut failures = Vec::new();
-        let is_busy = self.replica.work(|message| {
+        let (mut failures, deadline) = (Vec::new(), Instant::now() + TICK / 2);
+        let send = |message: Message| {
             let (peer, is_snapshot) = (message.to, message.snapshot.is_some());
             if let result @ Err(_) = self.network.send(message) {
                 failures.push(Event::Report { peer, is_snapshot, result });
             }
-        })?;
+        };
+        let is_busy = self.replica.work(send, || Instant::now() < deadline)?;
         failures.into_iter().try_for_each(|event| self.take(event))?;
         self.update_addresses();
         if let Some(job) = self.replica.next_job() {

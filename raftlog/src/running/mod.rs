@@ -89,24 +89,26 @@ impl<S: Service> Handle<S> {
     /// Proposes a command. Its output follows when a majority has it on the disk, and this node has applied it.
     pub fn propose(&self, command: impl Into<Vec<u8>>) -> Reply<S::Output> {
         let command = command.into();
-        self.call(command.len(), |node, reply| node.replica.propose(command, |result| reply.send(Ok(result))))
+        self.call(command.len(), CALLS_LEN, |node, reply| {
+            node.replica.propose(command, |result| reply.send(Ok(result)))
+        })
     }
 
     /// Reads linearizably. `query` runs on the node's thread, so it must be short and must not wait for the node. Its panic goes to the caller.
     pub fn read<T: Send + 'static>(&self, query: impl FnOnce(&S) -> T + Send + 'static) -> Reply<T> {
-        self.call(0, |node, reply| {
+        self.call(0, CALLS_LEN, |node, reply| {
             node.replica.read(|state| reply.send(catch_unwind(AssertUnwindSafe(|| state.map(query)))));
         })
     }
 
     /// Changes the members. The result follows when this node has applied the change.
     pub fn change(&self, change: Change) -> Reply<()> {
-        self.call(0, |node, reply| node.replica.change(change, |result| reply.send(Ok(result))))
+        self.call(0, CALLS_LEN, |node, reply| node.replica.change(change, |result| reply.send(Ok(result))))
     }
 
-    /// Returns the node's status. It needs no leader.
+    /// Returns the node's status. It needs no leader, and has room when other calls are refused as busy.
     pub fn status(&self) -> Reply<Status> {
-        self.call(0, |node, reply| {
+        self.call(0, 2 * CALLS_LEN, |node, reply| {
             let (applied, raft) = (node.replica.applied(), node.replica.raft());
             let (leader, term) = (Some(raft.leader()).filter(|id| *id != 0), raft.term());
             let (snapshot, members) = (raft.storage().snapshot_metadata().index, raft.conf_state());
@@ -129,10 +131,11 @@ impl<S: Service> Handle<S> {
     fn call<T: Send + 'static>(
         &self,
         len: usize,
+        limit: usize,
         call: impl FnOnce(&mut Driver<S>, Responder<T>) + Send + 'static,
     ) -> Reply<T> {
         let (reply, mut responder) = Reply::new();
-        responder.share = self.0.budget.take(len, CALLS_LEN);
+        responder.share = self.0.budget.take(len, limit);
         let refusal = match self.0.end.get() {
             Some(end) => {
                 Some(Refusal::Stopped(end.as_ref().map_or_else(Arc::to_string, |()| "on request".into())))

@@ -4,7 +4,7 @@
 //! an empty one is a ping, and the others are messages. The state of a snapshot follows its message. The receiver answers a greeting, a
 //! ping and a snapshot with a line feed, or writes its error and closes the connection.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream, ToSocketAddrs};
 use std::sync::{Arc, Weak, mpsc};
@@ -22,7 +22,7 @@ const PROTOCOL: &str = "stanchion-replica/1";
 /// Maximum bytes of a greeting or an error, and of a message.
 const TEXT_LEN: usize = 1 << 16;
 const MESSAGE_LEN: usize = 2 * crate::COMMAND_LEN_MAX;
-/// Limit of the incoming connections, which have a thread each, and of the addresses from their greetings.
+/// Limit of the connections in each direction, which have a thread each, and of the addresses from greetings.
 const PEERS_MAX: usize = 256;
 /// A connection fails after this time without progress. TCP alone would retry for minutes.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,8 +42,9 @@ pub struct Tcp {
 /// The state that all threads of the network share.
 struct Peers {
     inbox: Inbox,
-    /// The members, and other nodes that have connected: a node that lags may not know its leader.
     addresses: Mutex<BTreeMap<u64, String>>,
+    /// The addresses from greetings. A node that lags may not know that of its leader.
+    greeted: Mutex<BTreeMap<u64, String>>,
     /// The incoming connections; `None` after the stop.
     accepted: Mutex<Option<Vec<Weak<TcpStream>>>>,
 }
@@ -71,8 +72,8 @@ impl From<TcpListener> for Tcp {
 impl Network for Tcp {
     fn start(&mut self, inbox: Inbox) -> io::Result<()> {
         self.listener.set_nonblocking(false)?;
-        let peers =
-            Arc::new(Peers { inbox, addresses: Mutex::default(), accepted: Mutex::new(Some(Vec::new())) });
+        let (addresses, greeted) = Default::default();
+        let peers = Arc::new(Peers { inbox, addresses, greeted, accepted: Mutex::new(Some(Vec::new())) });
         let listener = self.listener.clone();
         self.started =
             Some((peers.clone(), peers.spawn("raft-accept", move |peers| peers.accept(&listener))?));
@@ -93,10 +94,11 @@ impl Network for Tcp {
             self.transfers.insert(to, peers.spawn("raft-transfer", run)?);
             return Ok(());
         }
-        if let btree_map::Entry::Vacant(link) = self.links.entry(to) {
-            let (sender, queue) = peers.address(to).map(|_| mpsc::channel())?;
+        if !self.links.contains_key(&to) {
+            let (sender, queue) = require(self.links.len() < PEERS_MAX, || "too many peers".into())
+                .map(|()| mpsc::channel())?;
             peers.spawn("raft-send", move |peers| peers.link(to, &queue))?;
-            link.insert((sender, Budget::default()));
+            self.links.insert(to, (sender, Budget::default()));
         }
         let (sender, budget) = &self.links[&to];
         admit(budget, &message).and_then(|share| sender.send((message, share)).map_err(io::Error::other))
@@ -125,40 +127,37 @@ impl Peers {
         thread::Builder::new().name(name.into()).spawn(move || run(&peers))
     }
 
-    fn address(&self, id: u64) -> io::Result<String> {
-        self.addresses.lock().get(&id).cloned().ok_or_else(|| io::Error::other("the address is unknown"))
+    /// Connects to the known address of a node, or else to that of its greeting. Returns the socket, and the stream to it.
+    fn call(&self, to: u64) -> io::Result<(TcpStream, Encoder<TcpStream>)> {
+        let [known, greeted] = [&self.addresses, &self.greeted].map(|all| all.lock().get(&to).cloned());
+        let first = known.as_ref().or(greeted.as_ref()).ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let second = greeted.as_ref().filter(|address| *address != first);
+        self.greet(to, first).or_else(|error| second.and_then(|it| self.greet(to, it).ok()).ok_or(error))
     }
 
-    /// Connects and greets, and runs `talk`.
-    fn call(
-        &self,
-        to: u64,
-        talk: impl FnOnce(&TcpStream, Encoder<&TcpStream>) -> io::Result<()>,
-    ) -> io::Result<()> {
+    fn greet(&self, to: u64, address: &str) -> io::Result<(TcpStream, Encoder<TcpStream>)> {
         let connect =
             |last: io::Result<_>, next| last.or_else(|_| TcpStream::connect_timeout(&next, TIMEOUT));
-        let socket =
-            self.address(to)?.to_socket_addrs()?.fold(Err(io::ErrorKind::NotFound.into()), connect)?;
+        let socket = address.to_socket_addrs()?.fold(Err(io::ErrorKind::NotFound.into()), connect)?;
         configure(&socket)?;
-        let (Inbox { id, group, .. }, mut output) = (&self.inbox, Encoder::new(&socket, 0));
-        let own = self.address(*id).unwrap_or_default();
+        let (Inbox { id, group, .. }, mut output) = (&self.inbox, Encoder::new(socket.try_clone()?, 0));
+        let own = self.addresses.lock().get(id).cloned().unwrap_or_default();
         write_frame(&mut output, format!("{PROTOCOL} node {to} of {group}\n{id}={own}").as_bytes())?;
         output.flush()?;
-        read_answer(&socket)?;
-        talk(&socket, output)
+        read_answer(&socket).map(|()| (socket, output))
     }
 
     /// Sends the messages of `queue` until its sender is dropped.
     fn link(&self, to: u64, queue: &mpsc::Receiver<(Message, Share)>) {
         while let Ok(first) = queue.recv() {
-            let result = self.call(to, |socket, mut output| {
+            let result = self.call(to).and_then(|(socket, mut output)| {
                 self.inbox.report(to, false, Ok(()));
                 let (mut next, mut pinged) = (Some(first), Instant::now());
                 write_frame(&mut output, &[])?;
                 while let Some((message, _share)) = next {
                     if pinged.elapsed() >= PING {
                         // This is the answer to the previous ping, so a sound link does not wait.
-                        output.flush().and_then(|()| read_answer(socket))?;
+                        output.flush().and_then(|()| read_answer(&socket))?;
                         write_frame(&mut output, &[])?;
                         pinged = Instant::now();
                     }
@@ -169,7 +168,7 @@ impl Peers {
                     };
                 }
                 // Closing a socket with unread bytes would discard its unsent ones.
-                read_answer(socket)
+                read_answer(&socket)
             });
             if result.is_err() {
                 queue.try_iter().for_each(drop);
@@ -180,12 +179,11 @@ impl Peers {
     }
 
     fn transfer(&self, message: &Message) -> io::Result<()> {
-        self.call(message.to, |socket, mut output| {
-            write_frame(&mut output, &message.encode(WireForm::default()))?;
-            self.inbox.snapshots.send(message, &mut output)?;
-            output.finish()?;
-            read_answer(socket)
-        })
+        let (socket, mut output) = self.call(message.to)?;
+        write_frame(&mut output, &message.encode(WireForm::default()))?;
+        self.inbox.snapshots.send(message, &mut output)?;
+        output.finish()?;
+        read_answer(&socket)
     }
 
     fn accept(&self, listener: &TcpListener) {
@@ -231,13 +229,13 @@ impl Peers {
         let own = format!("{PROTOCOL} node {} of {}", self.inbox.id, self.inbox.group);
         require(wanted == own, || {
             format!(
-                "found {own}, expected {wanted}; check the address, and create all nodes with the same first members"
+                "found {own}, expected {wanted}; check the address, or create the new node again: in an empty directory, with the same first members"
             )
         })?;
         let ((id, address), mut addresses) =
-            (sender.split_once('=').unwrap_or_default(), self.addresses.lock());
+            (sender.split_once('=').unwrap_or_default(), self.greeted.lock());
         if !address.is_empty() && addresses.len() < PEERS_MAX {
-            addresses.entry(id.parse().map_err(io::Error::other)?).or_insert_with(|| address.to_owned());
+            addresses.insert(id.parse().map_err(io::Error::other)?, address.to_owned());
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ impl Service for Text {
 pub(crate) fn settings(id: u64, disk: &SimDisk, members: &str) -> Settings {
     let mut settings = Settings::new(id, "node", members);
     settings.storage = Options::default().disk(Arc::new(disk.clone())).log_size(1000).cache_size(300);
+    settings.may_create = true;
     settings
 }
 
@@ -59,19 +60,21 @@ struct Member {
     job: Option<Job<Text>>,
     delays_jobs: bool,
     is_cut_off: bool,
+    /// Whether it applies only one entry in each turn.
+    is_slow: bool,
 }
 
 impl Member {
     fn start(id: u64, disk: SimDisk, session: u64) -> Self {
         let replica = Replica::open(settings(id, &disk, FIRST), session, Text::default()).unwrap();
-        Self { disk, replica, job: None, delays_jobs: false, is_cut_off: false }
+        Self { disk, replica, job: None, delays_jobs: false, is_cut_off: false, is_slow: false }
     }
 
     fn work(&mut self, sent: &mut Vec<Message>) -> Result<()> {
         if let Some(job) = self.job.take_if(|_| !self.delays_jobs) {
             self.replica.finish(job())?;
         }
-        while self.replica.work(|message| sent.push(message))? {}
+        while self.replica.work(|message| sent.push(message), || !self.is_slow)? && !self.is_slow {}
         self.job = self.replica.next_job().or(self.job.take());
         Ok(())
     }
@@ -198,6 +201,20 @@ fn each_member_returns_the_outputs_of_its_own_proposals() {
 }
 
 #[test]
+fn no_request_of_a_follower_waits_for_a_heartbeat() {
+    let mut group = Group::new();
+    let deliver = |group: &mut Group| (0..12).for_each(|turn| group.work(1 + turn % 3));
+    for (id, len) in [(1, 1), (3, 2)] {
+        let write = group.begin_proposal(id, "x");
+        deliver(&mut group);
+        assert_eq!(write.get(), Some(&Ok(len)));
+        let read = group.begin_read(2);
+        deliver(&mut group);
+        assert_eq!(read.get(), Some(&Ok("x".repeat(len))));
+    }
+}
+
+#[test]
 fn a_leader_that_is_cut_off_answers_unknown_and_then_refuses() {
     let mut group = Group::new();
     group.at(1).is_cut_off = true;
@@ -236,6 +253,10 @@ fn each_change_has_a_result_on_a_follower() {
         (Change::Add(5, "host:4".into()), Err(Refusal::InUse)),
         (Change::Add(4, "host:5".into()), Err(Refusal::InUse)),
         (Change::Promote(4), Err(Refusal::Lagging)),
+        (Change::Move(4, "host:1".into()), Err(Refusal::InUse)),
+        (Change::Move(5, "moved:5".into()), Err(Refusal::NoMember)),
+        (Change::Move(2, "moved:2".into()), Err(Refusal::Lagging)),
+        (Change::Move(3, "moved:3".into()), Ok(())),
         (Change::Promote(1), Ok(())),
         (Change::Remove(1), Err(Refusal::Lagging)),
         (Change::Remove(3), Ok(())),
@@ -271,12 +292,12 @@ fn the_group_keeps_its_leader_and_commits_while_snapshots_are_written_and_restor
 fn addresses_arrive_with_a_snapshot_and_survive_a_restart() {
     let mut group = Group::new();
     group.fill();
-    for change in [Change::Remove(2), add(4), Change::Promote(4)] {
+    for change in [Change::Move(1, "moved:1".into()), Change::Remove(2), add(4), Change::Promote(4)] {
         group.change(3, change).unwrap();
     }
-    let moved = settings(4, &group.at(4).disk.after_power_cut(1), "3=moved:3");
+    let moved = settings(4, &group.at(4).disk.after_power_cut(1), "1=host:1,3=moved:3");
     let replica = Replica::open(moved, 9, Text::default()).unwrap();
-    assert!(replica.addresses().map(|(_, address)| address).eq(["host:1", "moved:3", "host:4"]));
+    assert!(replica.addresses().map(|(_, address)| address).eq(["moved:1", "moved:3", "host:4"]));
     assert_eq!(replica.group(), FIRST);
 }
 
@@ -296,20 +317,54 @@ fn a_damaged_snapshot_is_neither_sent_nor_restored() {
 }
 
 #[test]
-fn a_member_that_has_lost_its_directory_stops() {
+fn a_member_that_has_lost_its_directory_stops_for_good() {
     let mut group = Group::new();
     *group.at(3) = Member::start(3, SimDisk::new(9), 9);
-    group.ticks(1);
-    assert!(matches!(group.errors[..], [Error::Lost { .. }, Error::Stopped]), "{:?}", group.errors);
+    group.at(1).replica.tick().unwrap();
+    group.work(1);
+    assert!(matches!(group.errors[..], [Error::Lost { .. }]), "{:?}", group.errors);
+    assert!(matches!(group.at(3).work(&mut Vec::new()), Err(Error::Stopped)));
+    let opened = Replica::open(settings(3, &group.at(3).disk.after_power_cut(1), FIRST), 10, Text::default());
+    assert!(matches!(opened, Err(Error::Lost { .. })));
 }
 
 #[test]
-fn invalid_members_and_the_directories_of_others_are_refused() {
+fn a_slow_service_keeps_its_leader() {
+    let mut group = Group::new();
+    group.at(1).is_slow = true;
+    let slots = Vec::from_iter((0..160).map(|_| group.begin_proposal(1, "x")));
+    group.ticks(30);
+    assert_eq!((slots[0].get(), slots[159].get()), (Some(&Ok(1)), None));
+    assert_eq!((group.result(&slots[159]), group.at(2).replica.raft().term()), (Ok(160), 1));
+}
+
+#[test]
+fn a_learner_is_promoted_only_after_its_restore_and_with_all_earlier_writes() {
+    let mut group = Group::new();
+    group.fill();
+    group.at(4).delays_jobs = true;
+    group.change(1, add(4)).unwrap();
+    assert_eq!(group.change(1, Change::Promote(4)), Err(Refusal::Lagging.into()));
+    group.at(4).delays_jobs = false;
+    group.read(4).unwrap();
+    group.ticks(2);
+    group.at(4).is_cut_off = true;
+    group.propose(1, "missed").unwrap();
+    assert_eq!(group.change(1, Change::Promote(4)), Err(Refusal::Lagging.into()));
+    group.at(4).is_cut_off = false;
+    assert_eq!(group.change(1, Change::Promote(4)), Ok(()));
+}
+
+#[test]
+fn invalid_members_and_empty_or_foreign_directories_are_refused() {
     let (disk, plain) = (SimDisk::new(1), SimDisk::new(2));
     let open = |id, disk, members| Replica::open(settings(id, disk, members), 1, Text::default());
     for members in ["", "1", "1=", "0=a:1", "1=a", "1=a:0", "1=a:1,1=b:1", "1=a:1,2=a:1", "1=a:1 2=b:1"] {
         assert!(matches!(open(1, &disk, members), Err(Error::Settings(_))), "{members}");
     }
+    let mut restart = settings(1, &disk, FIRST);
+    restart.may_create = false;
+    assert!(matches!(Replica::open(restart, 1, Text::default()), Err(Error::Settings(_))));
     assert_eq!(disk.changes(), 0);
     drop((open(1, &disk, FIRST).unwrap(), crate::open(&plain).unwrap()));
     assert!(matches!(open(2, &disk, FIRST), Err(Error::Settings(_))));
@@ -346,6 +401,7 @@ fn check_results(steps: &[(u8, u64, u64)]) {
             4..8 => group.ticks(amount / 2),
             8..12 => reads.push((certain, group.begin_read(id))),
             12..26 => writes.push((certain, command.clone(), group.begin_proposal(id, &command))),
+            26 => member.is_slow = amount < 9,
             _ => group.work(id),
         }
     }

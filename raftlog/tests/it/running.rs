@@ -67,7 +67,9 @@ fn waiting_calls_are_bounded() {
     let blocked = block(&node);
     let large = [(); 2].map(|()| node.propose(vec![0; COMMAND_LEN_MAX + 1]));
     assert_eq!(node.propose("a").wait(), Err(Refusal::Busy.into()));
+    let status = node.status();
     drop(blocked);
+    assert_eq!(status.wait().unwrap().leader, Some(1));
     assert!(
         large.into_iter().all(|reply| matches!(reply.wait(), Err(Failure::Refused(Refusal::TooLarge(_)))))
     );
@@ -121,6 +123,18 @@ fn a_node_joins_after_all_first_members_are_gone() {
     assert_eq!(eventually(|| third.read(|text| text.0.len()).wait().ok()), 100);
     let status = third.status().wait().unwrap();
     assert!(status.snapshot > 100 && status.addresses.into_iter().eq([(2, at_2), (3, at_3)]));
+}
+
+#[test]
+fn a_node_joins_a_leader_that_has_moved_after_its_own_address_is_corrected() {
+    // Nodes of other groups have these addresses.
+    let [(_one, former), (_other, wrong)] = [7, 8].map(|id| start(id, &SimDisk::new(id), None));
+    let [(node, at_1), (second, at_2)] = [1, 2].map(|id| start(id, &SimDisk::new(id), Some(&former)));
+    for change in [Change::Move(1, at_1), Change::Add(2, wrong), Change::Move(2, at_2)] {
+        node.change(change).wait().unwrap();
+    }
+    node.propose("abc").wait().unwrap();
+    assert_eq!(eventually(|| second.read(|text| text.0.len()).wait().ok()), 3);
 }
 
 #[test]

@@ -32,6 +32,7 @@ impl Process {
         let mut command = Command::new(env!("CARGO_BIN_EXE_replicated-kv"));
         command.args([id.to_string(), id.to_string(), address(17100 + id), address(17200 + id), first]);
         command.current_dir(dir).env("ELECTION_TICKS", election_ticks).stdout(Stdio::piped());
+        command.env("MAY_CREATE", if dir.join(id.to_string()).exists() { "0" } else { "1" });
         let mut process = Self(command.spawn().unwrap());
         let line = BufReader::new(process.0.stdout.as_mut().unwrap()).lines().next();
         assert!(line.is_some(), "node {id} does not start");
