@@ -8,7 +8,7 @@ use crate::figures::{Contender, Row, compare};
 use crate::{Outcome, Settings};
 
 /// Name in the tables, package, and the value in `[dependencies]`; ours are paths below the repository.
-const LIBRARIES: [(&str, &str, &str); 17] = [
+const LIBRARIES: [(&str, &str, &str); 19] = [
     ("raft", "stanchion-raft", "raft"),
     ("raft-rs", "raft", r#"{ version = "0.7", default-features = false, features = ["protobuf-codec"] }"#),
     ("openraft", "openraft", r#""0.9""#),
@@ -16,8 +16,8 @@ const LIBRARIES: [(&str, &str, &str); 17] = [
     ("raft-engine", "raft-engine", r#"{ version = "0.4", default-features = false }"#),
     ("okaywal", "okaywal", r#""0.3""#),
     ("bolt", "stanchion-bolt", "bolt"),
-    ("redb", "redb", r#""4.5""#),
-    ("LMDB", "heed", r#"{ version = "0.22", default-features = false }"#),
+    ("redb", "redb", r#""5.0""#),
+    ("LMDB", "heed", r#"{ version = "0.23", default-features = false }"#),
     ("libmdbx", "libmdbx", r#""0.9""#),
     ("fjall", "fjall", r#"{ version = "3.1", default-features = false }"#),
     ("RangeIndex", "stanchion-watch", "watch"),
@@ -26,6 +26,8 @@ const LIBRARIES: [(&str, &str, &str); 17] = [
     ("DelayQueue", "tokio-util", r#"{ version = "0.7", features = ["time"] }"#),
     ("snap", "stanchion-snap", "snap"),
     ("mvcc", "stanchion-mvcc", "mvcc"),
+    ("store", "stanchion-store", "store"),
+    ("surrealkv", "surrealkv", r#"{ version = "1.2", default-features = false }"#),
 ];
 
 pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {

@@ -94,9 +94,13 @@ pub fn compare<const ROWS: usize>(
 
 /// CPU time of the calling thread in seconds. Unlike the wall clock, it stands still while other programs run.
 fn cpu_seconds() -> f64 {
+    seconds(libc::CLOCK_THREAD_CPUTIME_ID)
+}
+
+fn seconds(clock: libc::clockid_t) -> f64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the call writes only to `time`.
-    assert_eq!(unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) }, 0);
+    assert_eq!(unsafe { libc::clock_gettime(clock, &raw mut time) }, 0);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
@@ -105,6 +109,13 @@ pub fn nanos_each(count: u64, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64
     let start = cpu_seconds();
     work()?;
     Ok((cpu_seconds() - start) * 1e9 / count as f64)
+}
+
+/// Runs `work`, which does `count` operations. Returns the CPU time of all threads for one, in microseconds.
+pub fn process_micros_each(count: usize, work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {
+    let start = seconds(libc::CLOCK_PROCESS_CPUTIME_ID);
+    work()?;
+    Ok((seconds(libc::CLOCK_PROCESS_CPUTIME_ID) - start) * 1e6 / count as f64)
 }
 
 /// Repeats `work` for this time. Returns the CPU time of one call in microseconds.

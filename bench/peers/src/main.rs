@@ -1,7 +1,7 @@
 //! Compares the engine crates with similar libraries on the same work, and writes the comparison tables.
 //!
 //! ```text
-//! cargo run --release --locked [-- [--write] [--try] [raft] [wal] [snap] [bolt] [mvcc] [lease] [watch] [cost]]
+//! cargo run --release --locked [-- [--write] [--try] [raft] [wal] [snap] [bolt] [mvcc] [store] [lease] [watch] [cost]]
 //! ```
 //!
 //! Without names all parts run. `cost` is the number of crates. `--write` inserts the
@@ -20,6 +20,7 @@ mod lease;
 mod mvcc;
 mod raft;
 mod snap;
+mod store;
 mod wal;
 mod watch;
 
@@ -60,12 +61,13 @@ impl Settings {
 }
 
 type Part = (&'static str, fn(&Settings) -> Outcome<Vec<Row>>);
-const PARTS: [Part; 8] = [
+const PARTS: [Part; 9] = [
     ("raft", raft::measure),
     ("wal", wal::measure),
     ("snap", snap::measure),
     ("bolt", bolt::measure),
     ("mvcc", mvcc::measure),
+    ("store", store::measure),
     ("lease", lease::measure),
     ("watch", watch::measure),
     ("cost", cost::measure),

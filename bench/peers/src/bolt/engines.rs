@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use redb::{ReadableDatabase as _, TableDefinition};
+use redb::{ReadableDatabase as _, ReadableTable as _, TableDefinition};
 use stanchion_disk::RealDisk;
 
 use crate::Outcome;
@@ -147,7 +147,7 @@ impl Engine for Redb {
     }
 }
 
-type Lmdb = heed::Database<heed::types::Bytes, heed::types::Bytes>;
+type Lmdb = heed::Database<'static, heed::types::Bytes, heed::types::Bytes>;
 
 pub struct Heed {
     env: heed::Env,
@@ -160,7 +160,10 @@ impl Heed {
     pub fn open(dir: &Path, ascending: bool, flags: heed::EnvFlags) -> Outcome<Self> {
         // SAFETY: the directory was created for this run, and no other process opens it. No flag disables syncs or locks.
         let env = unsafe { heed::EnvOpenOptions::new().map_size(MAP_SIZE).flags(flags).open(dir)? };
-        let table = env.open_database(&*env.read_txn()?, None)?.ok_or("no table")?;
+        let opened = env.open_databases_and_commit(env.read_txn()?, |opener, tx| {
+            opener.open_database(tx, None).map(heed::CommitOrAbort::<_, ()>::Commit)
+        })?;
+        let table = opened.unwrap_commit().ok_or("no table")?;
         let put_flags = if ascending { heed::PutFlags::APPEND } else { heed::PutFlags::empty() };
         Ok(Self { env, table, put_flags })
     }

@@ -1,5 +1,6 @@
-//! Workloads: rows derived from their number, and four measurements.
+//! Workloads: rows derived from their number, and their measurements.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use super::engines::Engine;
@@ -8,6 +9,7 @@ use crate::figures::nanos_each;
 use crate::keys::{VALUE_LEN, mix, path, value};
 
 const BATCH: u64 = 10_000;
+const SINGLES: u64 = 200;
 const GETS: u64 = 200_000;
 const SCANS: u64 = 500;
 const SCAN_ROWS: u64 = 1_000;
@@ -69,6 +71,25 @@ impl Load {
             engine.put(&mut rows.into_iter().map(|(key, i)| (key, value(i))))?;
         }
         Ok(self.rows as f64 / start.elapsed().as_secs_f64() / 1000.0)
+    }
+
+    /// CPU time of a put in microseconds, if the rows of a commit are not sorted.
+    pub fn put_unsorted(&self, engine: &mut dyn Engine) -> Outcome<f64> {
+        nanos_each(self.rows * 1000, || self.put_numbers(engine, 0..self.rows, BATCH))
+    }
+
+    /// CPU time in microseconds and duration in milliseconds of a commit with one further row.
+    pub fn put_singly(&self, engine: &mut dyn Engine) -> Outcome<[f64; 2]> {
+        let start = Instant::now();
+        let cpu = nanos_each(SINGLES * 1000, || self.put_numbers(engine, self.rows..self.rows + SINGLES, 1))?;
+        Ok([cpu, start.elapsed().as_secs_f64() * 1000.0 / SINGLES as f64])
+    }
+
+    fn put_numbers(&self, engine: &mut dyn Engine, numbers: Range<u64>, batch: u64) -> Outcome<()> {
+        for first in numbers.clone().step_by(batch as usize) {
+            engine.put(&mut (first..numbers.end.min(first + batch)).map(|i| (self.key(i), value(i))))?;
+        }
+        Ok(())
     }
 
     /// CPU time of a lookup in nanoseconds. A first pass maps the pages or fills the cache.

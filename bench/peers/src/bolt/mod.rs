@@ -7,7 +7,8 @@ mod load;
 
 use std::path::Path;
 
-use engines::{Bolt, Engine, Fjall, Heed, Mdbx, Redb, bytes_in};
+pub use engines::bytes_in;
+use engines::{Bolt, Engine, Fjall, Heed, Mdbx, Redb};
 use heed::EnvFlags;
 use libmdbx::{NoWriteMap, WriteMap};
 use load::{Keys, Load};
@@ -46,24 +47,37 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
         "open for writing, ms",
         "files, MiB",
     ];
-    let mut rows = all(settings, &go, names, load(Keys::Counters, ROWS), counters)?;
+    let mut rows = all(settings, Some(&go), names, load(Keys::Counters, ROWS), counters)?;
     let names = ["hashes: 1,000 rows put per second", "hashes: lookup, ns"];
-    rows.extend(all(settings, &go, names, load(Keys::Hashes, HASHED_ROWS), |dir, open, load| {
+    rows.extend(all(settings, Some(&go), names, load(Keys::Hashes, HASHED_ROWS), |dir, open, load| {
         let mut engine = open(dir, load)?;
         Ok([load.put(&mut *engine)?, load.get(&*engine)?])
     })?);
-    rows.extend(all(settings, &go, ["paths: lookup, ns"], load(Keys::Paths, ROWS), |dir, open, load| {
+    let names =
+        ["hashes: unsorted put, CPU µs", "hashes: single commit, CPU µs", "hashes: single commit, ms"];
+    rows.extend(all(settings, None, names, load(Keys::Hashes, HASHED_ROWS), |dir, open, load| {
         let mut engine = open(dir, load)?;
-        load.put(&mut *engine)?;
-        Ok([load.get(&*engine)?])
+        let (unsorted, [cpu, duration]) = (load.put_unsorted(&mut *engine)?, load.put_singly(&mut *engine)?);
+        Ok([unsorted, cpu, duration])
     })?);
+    rows.extend(all(
+        settings,
+        Some(&go),
+        ["paths: lookup, ns"],
+        load(Keys::Paths, ROWS),
+        |dir, open, load| {
+            let mut engine = open(dir, load)?;
+            load.put(&mut *engine)?;
+            Ok([load.get(&*engine)?])
+        },
+    )?);
     Ok(rows)
 }
 
-/// Runs the rounds of one workload for all engines, each in a new directory.
+/// Runs the rounds of one workload for all engines, each in a new directory. bbolt runs only with `go`.
 fn all<const N: usize>(
     settings: &Settings,
-    go: &Go<'_>,
+    go: Option<&Go<'_>>,
     names: [&'static str; N],
     load: Load,
     round: fn(&Path, Open, &Load) -> Outcome<[f64; N]>,
@@ -74,7 +88,10 @@ fn all<const N: usize>(
     }
     for suffix in ["", "-no-freelist-sync"] {
         let workload = format!("{}{suffix}", load.keys.name());
-        contenders.push(("bbolt", Box::new(move || go.run(&workload, load.rows))));
+        contenders.push((
+            "bbolt",
+            Box::new(move || go.map_or(Ok([f64::NAN; N]), |go| go.run(&workload, load.rows))),
+        ));
     }
     compare(names, settings.rounds(ROUNDS), contenders)
 }
