@@ -256,7 +256,10 @@ pub(crate) fn newest_mark(disk: &Arc<dyn Disk>, dir: &Path, if_needed: bool) -> 
         let marks = if if_needed && lacks_entries { marks.all } else { marks.committed() };
         let newest = marks.into_iter().max_by_key(|mark| mark.index);
         // The name of a segment contains the index of the next entry at its creation. All earlier snapshots are below.
-        if first == 0 || newest.as_ref().is_some_and(|mark| mark.index + 1 >= names[first].index) {
+        // The log cannot open at a snapshot before its oldest segment, so such a one does not end the search.
+        let is_final =
+            |mark: &SnapshotMark| mark.index + 1 >= names[first].index && mark.index >= names[0].index;
+        if first == 0 || newest.as_ref().is_some_and(is_final) {
             return Ok(newest.unwrap_or_default());
         }
         count *= 2;

@@ -166,6 +166,20 @@ fn a_journal_opens_after_any_snapshot_release_and_purge() -> Result<()> {
 }
 
 #[test]
+fn a_journal_opens_after_a_partial_purge_of_segments_with_one_index() -> Result<()> {
+    let disk = SimDisk::new(1);
+    let (mut wal, _) = open(&disk)?;
+    (0..2).try_for_each(|_| wal.cut())?;
+    wal.save_snapshot(&SnapshotMark::new(0, 0))?;
+    push(&mut wal, 2)?;
+    wal.save_snapshot(&SnapshotMark::new(1, 1))?;
+    wal.release_to(2)?;
+    assert_eq!(purge(&disk, wal.dir(), 2)?.len(), 1);
+    assert_eq!(open(&disk.after_power_cut(1))?.1, 2..3);
+    Ok(())
+}
+
+#[test]
 fn a_snapshot_with_a_wrong_term_drops_no_entries() -> Result<()> {
     let disk = SimDisk::new(1);
     let (mut wal, _) = open(&disk)?;
