@@ -8,10 +8,11 @@ use crate::figures::{Contender, Row, compare};
 use crate::{Outcome, Settings};
 
 /// Name in the tables, package, and the value in `[dependencies]`; ours are paths below the repository.
-const LIBRARIES: [(&str, &str, &str); 19] = [
+const LIBRARIES: [(&str, &str, &str); 20] = [
     ("raft", "stanchion-raft", "raft"),
     ("raft-rs", "raft", r#"{ version = "0.7", default-features = false, features = ["protobuf-codec"] }"#),
-    ("openraft", "openraft", r#""0.9""#),
+    ("openraft", "openraft", r#"{ version = "0.10", default-features = false, features = ["tokio-rt"] }"#),
+    ("raftlog", "stanchion-raftlog", "raftlog"),
     ("wal", "stanchion-wal", "wal"),
     ("raft-engine", "raft-engine", r#"{ version = "0.4", default-features = false }"#),
     ("okaywal", "okaywal", r#""0.3""#),

@@ -9,7 +9,7 @@ use crate::Outcome;
 use crate::figures::{Row, Spread};
 
 /// Crates with a comparison table in their README.
-const COMPARED: [&str; 8] = ["raft", "wal", "snap", "bolt", "mvcc", "store", "lease", "watch"];
+const COMPARED: [&str; 9] = ["raft", "raftlog", "wal", "snap", "bolt", "mvcc", "store", "lease", "watch"];
 
 /// Writes the results of one part into the READMEs.
 pub fn write(part: &str, rows: &[Row]) -> Outcome<()> {

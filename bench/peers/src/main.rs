@@ -1,7 +1,7 @@
 //! Compares the engine crates with similar libraries on the same work, and writes the comparison tables.
 //!
 //! ```text
-//! cargo run --release --locked [-- [--write] [--try] [raft] [wal] [snap] [bolt] [mvcc] [store] [lease] [watch] [cost]]
+//! cargo run --release --locked [-- [--write] [--try] [raft] [raftlog] [wal] [snap] [bolt] [mvcc] [store] [lease] [watch] [cost]]
 //! ```
 //!
 //! Without names all parts run. `cost` is the number of crates. `--write` inserts the
@@ -19,6 +19,7 @@ mod keys;
 mod lease;
 mod mvcc;
 mod raft;
+mod raftlog;
 mod snap;
 mod store;
 mod wal;
@@ -61,8 +62,9 @@ impl Settings {
 }
 
 type Part = (&'static str, fn(&Settings) -> Outcome<Vec<Row>>);
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 10] = [
     ("raft", raft::measure),
+    ("raftlog", raftlog::measure),
     ("wal", wal::measure),
     ("snap", snap::measure),
     ("bolt", bolt::measure),

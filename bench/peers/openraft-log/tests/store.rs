@@ -2,7 +2,6 @@
 
 #![expect(clippy::result_large_err, reason = "openraft defines the error")]
 
-#[path = "../../src/raft/openraft_machine.rs"]
 mod machine;
 
 use std::io::Cursor;

@@ -2,9 +2,10 @@
 //!
 //! All nodes are in this process, keep their logs in memory and compact them equally. Payloads are shared `Bytes`.
 
-mod openraft;
+pub mod openraft;
+mod openraft_log;
 mod openraft_machine;
-mod openraft_memory;
+mod openraft_network;
 mod raft_rs;
 #[expect(dead_code, reason = "the benchmarks of stanchion-raft use the rest")]
 #[path = "../../../../raft/benches/support.rs"]
@@ -33,11 +34,12 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
         let payload = Bytes::from(vec![7; size]);
         let mut ours = support::Group::new(nodes);
         let mut raft_rs = raft_rs::Group::new(nodes);
-        let openraft = openraft::Group::new(nodes)?;
+        let (openraft, eager) = (openraft::Group::new(nodes, false)?, openraft::Group::new(nodes, true)?);
         let contenders: Vec<Contender<'_, 1>> = vec![
             ("raft", Box::new(|| Ok([micros(length, || ours.commit(count, &payload))]))),
             ("raft-rs", Box::new(|| Ok([micros(length, || raft_rs.commit(count, &payload))]))),
             ("openraft", Box::new(|| Ok([micros(length, || openraft.commit(count, &payload))]))),
+            ("openraft", Box::new(|| Ok([micros(length, || eager.commit(count, &payload))]))),
         ];
         rows.extend(compare([name], rounds, contenders)?);
         assert!(ours.applied() > count as u64 && raft_rs.applied() > count as u64);
@@ -45,7 +47,7 @@ pub fn measure(settings: &Settings) -> Outcome<Vec<Row>> {
 
     let mut ours = support::Group::new(3);
     let mut raft_rs = raft_rs::Group::new(3);
-    let openraft = openraft::Group::new(3)?;
+    let openraft = openraft::Group::new(3, false)?;
     // One read at a time: only stanchion-raft combines concurrent reads, but a program can do that for the others.
     let contenders: Vec<Contender<'_, 1>> = vec![
         ("raft", Box::new(|| Ok([micros(length, || assert_eq!(ours.read(1), 1))]))),

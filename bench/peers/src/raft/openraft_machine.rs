@@ -1,76 +1,58 @@
 //! State machine in memory for openraft.
 
-use std::io::Cursor;
+use std::io;
 
-use openraft::storage::RaftStateMachine;
-use openraft::{
-    BasicNode, Entry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
-    StorageError, StoredMembership,
-};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, StoredMembership};
 
 use super::Types;
 
-type Stored<T> = Result<T, StorageError<u64>>;
-
 /// A state machine that only remembers its position.
 #[derive(Clone, Default)]
-pub struct Machine {
-    applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, BasicNode>,
-}
+pub struct Machine(SnapshotMetaOf<Types>);
 
 impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Stored<Snapshot<Types>> {
-        let meta = SnapshotMeta {
-            last_log_id: self.applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: format!("{:?}", self.applied),
-        };
-        Ok(Snapshot { meta, snapshot: Box::default() })
+    type SnapshotData = ();
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, ()>> {
+        Ok(Snapshot { meta: self.0.clone(), snapshot: () })
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = ();
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Stored<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
-        Ok((self.applied, self.membership.clone()))
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<Types>>, StoredMembershipOf<Types>)> {
+        Ok((self.0.last_log_id, self.0.last_membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Stored<Vec<()>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut results = Vec::new();
-        for entry in entries {
-            self.applied = Some(entry.log_id);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            self.0.last_log_id = Some(entry.log_id);
             if let EntryPayload::Membership(members) = entry.payload {
-                self.membership = StoredMembership::new(Some(entry.log_id), members);
+                self.0.last_membership = StoredMembership::new(Some(entry.log_id), members);
             }
-            results.push(());
+            responder.into_iter().for_each(|responder| responder.send(()));
         }
-        Ok(results)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Stored<Box<Cursor<Vec<u8>>>> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<u64, BasicNode>,
-        _snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Stored<()> {
-        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership.clone());
+    async fn install_snapshot(&mut self, meta: &SnapshotMetaOf<Types>, (): ()) -> io::Result<()> {
+        self.0 = meta.clone();
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Stored<Option<Snapshot<Types>>> {
-        if self.applied.is_none() { Ok(None) } else { Ok(Some(self.build_snapshot().await?)) }
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<Types, ()>>> {
+        if self.0.last_log_id.is_none() { Ok(None) } else { Ok(Some(self.build_snapshot().await?)) }
     }
 }
