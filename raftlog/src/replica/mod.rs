@@ -45,7 +45,7 @@ impl Settings {
     /// The defaults for the node `id` with its files in `dir`.
     ///
     /// `members` has the form `1=host:port,2=host:port`. At a node's first start, it lists the first members of the group, also if the
-    /// node joins later. This list identifies the group. At later starts, an address that differs from it overrides the stored one.
+    /// node joins later. This list identifies the group. At later starts, it only has addresses to try if the replicated ones fail.
     pub fn new(id: u64, dir: impl Into<PathBuf>, members: &str) -> Self {
         Self {
             raft: Config::new(id),
@@ -75,7 +75,7 @@ pub struct Replica<S: Service> {
     /// Appends that only commit the leader's own commands, by receiver. No follower waits for them, so they leave with the next message.
     held: BTreeMap<u64, Message>,
     group: String,
-    /// The replicated addresses, and those of the settings that differ from the first ones.
+    /// The replicated addresses, and those of the settings.
     stored: Addresses,
     given: Addresses,
     snapshots: Snapshots,
@@ -96,7 +96,7 @@ impl<S: Service> Replica<S> {
     pub fn open(settings: Settings, session: u64, service: S) -> Result<Self> {
         let Settings { raft: config, storage, may_create, dir, members } = settings;
         config.validate().map_err(raft::Error::from)?;
-        let (mut given, mut stored) = (members::parse(members.as_bytes(), false)?, Addresses::new());
+        let (given, mut stored) = (members::parse(members.as_bytes(), false)?, Addresses::new());
         let new = || {
             let remedy = "mount its disk, replace the node, or set `may_create` if this ID has never started";
             let metadata = [FORMAT, &config.id.to_le_bytes(), members::print(&given).as_bytes()].concat();
@@ -116,7 +116,6 @@ impl<S: Service> Replica<S> {
             Ok(Some(ConfState::new(&stored.keys().copied().collect::<Vec<_>>(), &[])))
         })?;
         storage.check_lost(false)?;
-        given.retain(|id, address| stored.get(id) != Some(address));
         let (group, snapshot) = (members::print(&stored), storage.load_snapshot()?);
         let mut this = Self {
             snapshots: Snapshots { files: storage.share_files(), damage: Default::default() },
@@ -368,8 +367,12 @@ impl<S: Service> Replica<S> {
 
     /// The IDs and addresses of the members, ascending. A node that lags may not know its leader yet.
     pub fn addresses(&self) -> impl Iterator<Item = (&u64, &String)> {
-        let members = self.stored.iter().filter(|(_, address)| !address.is_empty());
-        members.map(|(id, address)| (id, self.given.get(id).unwrap_or(address)))
+        self.stored.iter().filter(|(_, address)| !address.is_empty())
+    }
+
+    /// The addresses of the settings. Try them if the replicated ones fail.
+    pub fn listed(&self) -> &BTreeMap<u64, String> {
+        &self.given
     }
 
     /// Index of the last entry that the service includes.

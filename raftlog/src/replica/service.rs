@@ -35,7 +35,7 @@ pub enum Failure {
     Refused(#[from] Refusal),
     /// The request may have taken effect, or may still do so, at most once.
     #[error(
-        "unknown: the leader has changed or is silent, or the node has stopped; the request may take effect"
+        "unknown: the leader has changed, the result is overdue, or the node has stopped; the request may take effect"
     )]
     Unknown,
 }

@@ -68,10 +68,9 @@ impl<S: Service> Handle<S> {
         let replica = Replica::open(settings, RandomState::new().hash_one(id), service)?;
         let (group, snapshots, events) =
             (replica.group().to_owned(), replica.snapshots().clone(), sender.clone());
+        let (listed, budget) = (replica.listed().clone(), Budget::default());
         let push = Arc::new(move |event| drop(events.send(Input::Network(event))));
-        network
-            .start(Inbox { id, group, snapshots, budget: Budget::default(), push })
-            .map_err(Error::Start)?;
+        network.start(Inbox { id, group, listed, snapshots, budget, push }).map_err(Error::Start)?;
         let (addresses, errors, budget, end) = Default::default();
         let mut driver =
             Driver { network: Box::new(network), replica, addresses, errors, sender: sender.clone() };

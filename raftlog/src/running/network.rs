@@ -36,6 +36,8 @@ pub struct Inbox {
     pub id: u64,
     /// The list of the first members. Accept messages only from nodes with the same one.
     pub group: String,
+    /// The addresses of the settings. Try them if the replicated ones fail.
+    pub listed: BTreeMap<u64, String>,
     /// The states of snapshots. Store an incoming one before you deliver its message.
     pub snapshots: Snapshots,
     pub(super) budget: Budget,

@@ -127,12 +127,14 @@ impl Peers {
         thread::Builder::new().name(name.into()).spawn(move || run(&peers))
     }
 
-    /// Connects to the known address of a node, or else to that of its greeting. Returns the socket, and the stream to it.
+    /// Connects to the replicated address of a node, or else to that of the settings or of its greeting. Returns the socket, and the stream to it.
     fn call(&self, to: u64) -> io::Result<(TcpStream, Encoder<TcpStream>)> {
         let [known, greeted] = [&self.addresses, &self.greeted].map(|all| all.lock().get(&to).cloned());
-        let first = known.as_ref().or(greeted.as_ref()).ok_or(io::ErrorKind::AddrNotAvailable)?;
-        let second = greeted.as_ref().filter(|address| *address != first);
-        self.greet(to, first).or_else(|error| second.and_then(|it| self.greet(to, it).ok()).ok_or(error))
+        let mut all: Vec<_> = known.iter().chain(self.inbox.listed.get(&to)).chain(&greeted).collect();
+        all.dedup();
+        let mut attempts = all.into_iter().map(|address| self.greet(to, address));
+        let first = attempts.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
+        first.or_else(|error| attempts.find_map(Result::ok).ok_or(error))
     }
 
     fn greet(&self, to: u64, address: &str) -> io::Result<(TcpStream, Encoder<TcpStream>)> {

@@ -297,7 +297,8 @@ fn addresses_arrive_with_a_snapshot_and_survive_a_restart() {
     }
     let moved = settings(4, &group.at(4).disk.after_power_cut(1), "1=host:1,3=moved:3");
     let replica = Replica::open(moved, 9, Text::default()).unwrap();
-    assert!(replica.addresses().map(|(_, address)| address).eq(["moved:1", "moved:3", "host:4"]));
+    assert!(replica.addresses().map(|(_, address)| address).eq(["moved:1", "host:3", "host:4"]));
+    assert!(replica.listed().values().eq(["host:1", "moved:3"]));
     assert_eq!(replica.group(), FIRST);
 }
 

@@ -138,6 +138,17 @@ fn a_node_joins_a_leader_that_has_moved_after_its_own_address_is_corrected() {
 }
 
 #[test]
+fn the_list_of_a_restart_reaches_a_member_whose_replicated_address_is_wrong() {
+    let (disk, (_stranger, wrong)) = (SimDisk::new(1), start(7, &SimDisk::new(7), None));
+    let (tcp, first) = port();
+    let (second, right) = start(2, &SimDisk::new(2), Some(&first));
+    start(1, &disk, Some(&first)).0.change(Change::Add(2, wrong)).wait().unwrap();
+    let node = Handle::start(settings(1, &disk, &format!("2={right}")), tcp, Text::default()).unwrap();
+    node.propose("abc").wait().unwrap();
+    assert_eq!(eventually(|| second.read(|text| text.0.len()).wait().ok()), 3);
+}
+
+#[test]
 fn a_node_of_another_group_is_refused_and_the_status_says_so() {
     let (node, _) = start(1, &SimDisk::new(1), None);
     let (stranger, address) = start(2, &SimDisk::new(2), Some("127.0.0.1:1"));
