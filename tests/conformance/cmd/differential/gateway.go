@@ -199,6 +199,7 @@ func gatewayRandom(ctx context.Context, r *round) error {
 			return err
 		}
 		output := newMessage(method.Output())
+		r.rewriteAtEtcd(ctx, q)
 		answers := r.http(ctx, http.MethodPost, path, body)
 		if strings.HasPrefix(path, "/v3/auth/") && answers[ours].status == http.StatusNotImplemented {
 			continue // listed: auth writes
