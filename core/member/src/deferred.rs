@@ -21,9 +21,9 @@ pub trait RowSource: Send + Sync {
     fn sizes(&self) -> Vec<usize>;
     /// Returns the memory that names the unread rows, in bytes.
     fn memory(&self) -> usize;
-    /// Returns the mean size of the unread rows in bytes, for the range in which it is largest.
-    fn row_bytes(&self) -> usize {
-        0
+    /// Returns the size of the next [`read`](Self::read) in bytes. It can take as long as that.
+    fn piece_len(&self, _range: usize, bytes: usize) -> usize {
+        bytes
     }
     /// Returns about `bytes` of a range, but at least one row, as an encoded `RangeResponse` that has only pairs. Returns
     /// `None` at the end of the range.

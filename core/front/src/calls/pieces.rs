@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 
 use crate::Front;
-use crate::connection::transfers::{RECHECK, keeping};
+use crate::connection::transfers::{COUNTED, RECHECK, keeping};
 use crate::flows::{LARGE, Permit, READ_BYTES_MAX, Requester, Resource};
 
 /// Work for a byte of a piece, which is looked up, copied and sent, relative to a byte of a range.
@@ -73,7 +73,7 @@ impl Response {
         for (range, part) in frame.into_iter().enumerate() {
             self.queue(part, sender);
             for number in 0_u64.. {
-                let (bytes, _processor) = self.next_turn().await?;
+                let (bytes, _processor) = self.next_turn(range).await?;
                 let Some(piece) = self.rows.read(range, bytes)? else { break };
                 self.queue((self.convert)(piece, number == 0)?, sender);
                 // Reading ahead never waits, and other tasks need the worker too.
@@ -101,7 +101,7 @@ impl Response {
     /// # Errors
     /// The compacted rows do not fit into memory, their snapshot is an obstacle, and the stream has taken no piece within the
     /// request timeout.
-    async fn next_turn(&mut self) -> Result<(usize, Permit), RpcError> {
+    async fn next_turn(&mut self, range: usize) -> Result<(usize, Permit), RpcError> {
         let Response { front, requester, rows, taken, ahead, .. } = self;
         if ahead.is_none() && refreshing(&mut **rows, taken.notified()).await.is_none() {
             let unread = rows.sizes().iter().sum();
@@ -116,23 +116,23 @@ impl Response {
                 *ahead = front.flows.overdraw(unread);
             }
         }
-        let bytes = front.flows.transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);
-        let work = bytes * PIECE_WORK;
-        // A piece has at least one row. Small ones take no more memory than the buffers of their stream.
-        let needs_memory = ahead.is_none() && rows.row_bytes() >= LARGE;
-        let mut turn = pin!(async {
-            loop {
-                let processor = front.flows.take_processor(Resource::Reads, requester, work).await;
-                if !needs_memory || !front.flows.transfers.is_overdrawn_by(&requester.origin) {
-                    return processor;
-                }
-                drop(processor);
-                sleep(RECHECK).await;
+        let (transfers, mut has_large_row) = (&front.flows.transfers, None);
+        loop {
+            let bytes = transfers.piece_bytes(&requester.origin).min(PIECE_BYTES_MAX);
+            let mut turn = pin!(front.flows.take_processor(Resource::Reads, requester, bytes * PIECE_WORK));
+            let processor = match refreshing(&mut **rows, turn.as_mut()).await {
+                Some(processor) => processor,
+                None => turn.await,
+            };
+            if ahead.is_some() || !transfers.is_overdrawn_by(&requester.origin) {
+                return Ok((bytes, processor));
             }
-        });
-        match refreshing(&mut **rows, turn.as_mut()).await {
-            Some(processor) => Ok((bytes, processor)),
-            None => Ok((bytes, turn.await)),
+            // A small piece takes no more memory than the buffers of its stream, but each has at least one row.
+            if !*has_large_row.get_or_insert_with(|| rows.piece_len(range, COUNTED) >= LARGE) {
+                return Ok((COUNTED, processor));
+            }
+            drop(processor);
+            sleep(RECHECK).await;
         }
     }
 }

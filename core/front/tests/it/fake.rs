@@ -391,8 +391,8 @@ impl RowSource for Pairs {
     fn memory(&self) -> usize {
         self.0.len()
     }
-    fn row_bytes(&self) -> usize {
-        self.sizes()[0] / self.0.len().max(1)
+    fn piece_len(&self, _: usize, _: usize) -> usize {
+        self.0.first().map_or(0, KeyValue::encoded_len)
     }
     fn read(&mut self, range: usize, _: usize) -> Result<Option<Bytes>, RpcError> {
         match (range == 0 && !self.0.is_empty()).then(|| self.0.remove(0)) {

@@ -203,6 +203,7 @@ async fn a_stream_that_uses_up_the_memory_without_progress_ends_alone() {
 #[tokio::test]
 async fn the_large_rows_of_one_connection_have_a_ceiling() {
     let server = small_server(NEVER).await;
+    server.kv().put(put("little", "v")).await.unwrap();
     let large = pb::RangeRequest { range_end: "m".into(), ..get("l") };
     let (mut silent, mut frames) = (wire::connect(&server.address, ANY).await, Frames::default());
     for stream in (1..600).step_by(2) {

@@ -45,8 +45,10 @@ impl RowSource for StoredRows {
         self.ranges.iter().map(DeferredRows::memory).sum()
     }
 
-    fn row_bytes(&self) -> usize {
-        self.ranges.iter().filter_map(|rows| rows.framed_len().checked_div(rows.len())).max().unwrap_or(0)
+    fn piece_len(&self, range: usize, bytes: usize) -> usize {
+        // The read itself reports an error.
+        let piece = self.ranges.get(range).and_then(|rows| rows.clone().read(&self.snapshot, bytes).ok());
+        piece.map_or(0, |piece| piece.into_framed().len())
     }
 
     fn read(&mut self, range: usize, bytes: usize) -> Result<Option<Bytes>, RpcError> {
