@@ -43,7 +43,7 @@ impl<'a> KeyValueRef<'a> {
         Self::decode_ordered(bytes).map_or_else(|| Self::decode_any(bytes), Ok)
     }
 
-    /// Decodes a valid message whose fields are in the order of [`encode_to`](Self::encode_to).
+    /// Decodes a valid message with its fields in the order of [`encode_to`](Self::encode_to).
     #[inline]
     fn decode_ordered(mut bytes: &'a [u8]) -> Option<Self> {
         let rest = &mut bytes;

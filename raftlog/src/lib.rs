@@ -7,7 +7,7 @@
 //!
 //! The metadata begins with the format: `stanchion-raftlog 1` for a [`DiskStorage`], and `stanchion-replica 1` for a [`Replica`]. A
 //! replica's entries end with the tag of their request. Its snapshot has the addresses, and the state is a [`stream`] in `snap/INDEX.snap.db`,
-//! which is durable first. The file `snap/lost` marks a replica whose log contradicts that of its group.
+//! which is durable first. The file `snap/lost` marks a log that contradicts that of the group.
 //!
 //! # Modules
 //!

@@ -115,7 +115,7 @@ impl DiskStorage {
         Self::open_as(dir.as_ref(), options, FORMAT, new, |members| Ok(ConfState::decode(members).ok()))
     }
 
-    /// Opens a storage whose metadata begins with `format`. `new` returns the metadata of a new one. `first_members` decodes the
+    /// Opens a storage with `format` at the start of its metadata. `new` returns the metadata of a new one. `first_members` decodes the
     /// bytes behind `format`.
     pub(crate) fn open_as(
         dir: &Path,

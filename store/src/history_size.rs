@@ -35,7 +35,7 @@ impl HistorySize {
         Ok(self.measured >= durable)
     }
 
-    /// The oldest revision whose compaction frees something, and leaves at most `limit` bytes.
+    /// The oldest revision at which a compaction frees something, and leaves at most `limit` bytes.
     pub(crate) fn revision_within(&self, limit: u64) -> Option<i64> {
         let mut left = self.bytes;
         self.revisions.iter().find_map(|(revision, bytes)| {

@@ -140,8 +140,8 @@ pub(crate) struct Stream {
     pub(crate) outbox: VecDeque<Response>,
     /// Total event bytes in `outbox`.
     bytes: usize,
-    /// Its watchers in [`Group::Victim`] and [`Group::Parked`], each as its revision `seen`, slot and generation. Entries whose
-    /// watcher no longer exists are skipped.
+    /// Its watchers in [`Group::Victim`] and [`Group::Parked`], each as its revision `seen`, slot and generation. Entries of
+    /// removed watchers are skipped.
     pub(crate) waiting: BinaryHeap<Reverse<(i64, u32, u32)>>,
     next_id: WatchId,
     /// Whether the stream is in the list of ready streams.

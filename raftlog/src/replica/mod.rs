@@ -1,4 +1,4 @@
-//! [`Replica`]: a node whose requests have results and whose snapshots are streams. It has no thread, clock or network.
+//! [`Replica`]: a node that returns results for requests, and streams its snapshots. It has no thread, clock or network.
 
 mod members;
 mod requests;
@@ -225,7 +225,7 @@ impl<S: Service> Replica<S> {
         })
     }
 
-    /// Runs a call after whose error or panic the replica must not continue.
+    /// Runs a call. After its error or panic, the replica must not continue.
     fn guarded<T>(&mut self, call: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         if std::mem::replace(&mut self.is_stopped, true) {
             return Err(Error::Stopped);

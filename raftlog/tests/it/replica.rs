@@ -80,7 +80,7 @@ impl Member {
     }
 }
 
-/// Nodes 1 to 4. At first, node 1 leads and node 4 is no member.
+/// Nodes 1 to 4. At first, node 1 leads and node 4 is not a member.
 struct Group {
     members: Vec<Member>,
     starts: u64,

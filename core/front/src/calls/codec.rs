@@ -36,7 +36,7 @@ impl Kind {
         Status::new(if self == Kind::Unary { Code::Unknown } else { Code::Internal }, "unexpected EOF")
     }
 
-    /// The error for a message that is no valid protobuf.
+    /// The error for an invalid protobuf message.
     pub(crate) fn malformed(self, error: impl Error) -> Status {
         Status::internal(match self {
             Kind::Unary => format!("grpc: error unmarshalling request: {error}"),
@@ -89,7 +89,7 @@ impl<B: Source> Decoder<B> {
         }
     }
 
-    /// Returns the stream of all messages, which ends after its first error. A cancellation is no error.
+    /// Returns the stream of all messages, which ends after its first error. A cancellation is not an error.
     pub(crate) fn into_stream<M: Message + Default + 'static>(self) -> Inbound<M> {
         Box::pin(try_unfold(self, |mut decoder| async move {
             let bytes = match decoder.next(None).await {

@@ -124,7 +124,7 @@ impl Account {
     }
 }
 
-/// The last progress of a connection or a stream, and the number of checks since then.
+/// The last progress of a connection or a stream, and the number of checks after it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stall {
     progress: usize,

@@ -79,7 +79,7 @@ impl Frames {
         }
     }
 
-    /// Returns the offset of the first frame in `bytes` whose beginning `matches`. The bytes follow those that were fed.
+    /// Returns the offset of the first frame in `bytes` that `matches`. The bytes follow those that were fed.
     pub(super) fn find(&self, bytes: &[u8], matches: impl Fn(&[u8]) -> bool) -> Option<usize> {
         let (mut ahead, mut rest) = (self.clone(), bytes);
         while !(ahead.is_between() && matches(rest)) {

@@ -33,7 +33,7 @@ impl HeldConfirmation {
         self.held = Some((Box::new(confirmation), Box::pin(sleep(self.patience))));
     }
 
-    /// The watcher whose confirmation waits.
+    /// The watcher of the held confirmation.
     pub(super) fn watch_id(&self) -> Option<i64> {
         self.held.as_ref().map(|(confirmation, _)| confirmation.watch_id)
     }

@@ -78,7 +78,7 @@ struct Session {
     /// Revision at the last creation of a watcher that begins in the past.
     replayed_until: i64,
     confirmation: HeldConfirmation,
-    /// The watchers whose next progress only marks the end of their history. The client has not asked for it.
+    /// The watchers that read history. Their next progress only marks its end. The client has not asked for it.
     replaying: BTreeSet<i64>,
     output: VecDeque<Item>,
     leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,

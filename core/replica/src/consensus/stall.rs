@@ -1,4 +1,4 @@
-//! The emergency exit of a member whose log hangs. It needs neither the supervisor nor reports of peers.
+//! The emergency exit of a member with a hung log. It needs neither the supervisor nor reports of peers.
 //!
 //! A leader with a hung log could still send heartbeats, and the cluster would wait for it. As soon as a majority has stored
 //! more, it therefore transfers the leadership to the most advanced responsive voter. If that fails for half an election timeout,

@@ -380,7 +380,7 @@ fn pass_leadership(cx: &mut Context<'_>) {
     leadership::request(cx, reason, voters);
 }
 
-/// The current voters whose reports fit. If no peer is current, commits may wait for a voter that needs the leader's
+/// The current voters with fitting reports. If no peer is current, commits may wait for a voter that needs the leader's
 /// database. The other voters then count, because one of them may have all entries.
 fn candidates(cx: &Context<'_>, fits: fn(&PeerReport) -> bool) -> Vec<u64> {
     let peers = &cx.state.peers;

@@ -56,7 +56,7 @@ struct State {
     readers: HashMap<StreamId, Option<Waker>>,
     /// The watchers that wait for [`WatchControl::notify_when_synced`].
     replaying: BTreeSet<(StreamId, i64)>,
-    /// The streams whose progress requests wait for a revision, with that revision and their number. Reads see an entry before
+    /// The awaited revision and the number of waiting progress requests of each stream. Reads see an entry before
     /// its batch is published.
     asking: BTreeMap<StreamId, (i64, usize)>,
     /// The history reader sleeps and has not been notified since.

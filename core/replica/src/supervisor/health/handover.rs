@@ -1,6 +1,6 @@
 //! Finds the reasons for which this member should not lead: its disk, or its distance from a majority.
 //!
-//! A leader then asks for a transfer, and a follower has no priority. One bad link is no reason: a cut-off follower forwards.
+//! A leader then asks for a transfer, and a follower has no priority. One bad link causes neither: a cut-off follower forwards.
 
 use stanchion_condition::Sickness;
 

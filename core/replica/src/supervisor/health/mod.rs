@@ -1,7 +1,7 @@
 //! Detects a gray failure of this member: it runs, but its disk or a link is much worse than those of its peers.
 //!
 //! A member probes its peers only while it has a symptom. If they serve well without it, it is sick. It then forwards its
-//! clients, and [`handover`] asks for a successor. Silence is no evidence, so nothing happens without a quorum. All times
+//! clients, and [`handover`] asks for a successor. Silence proves nothing, so nothing happens without a quorum. All times
 //! are multiples of the election timeout, which operators already adapt to their disks and networks.
 
 mod damaged;

@@ -1,6 +1,6 @@
 //! The only place in which the supervisor moves the leadership.
 //!
-//! A duty names its [`Reason`] and the voters that would help. [`request`] decides whether a transfer begins, and to whom.
+//! A duty names its [`Reason`] and the voters that would help. [`request`] decides whether a transfer begins, and selects the successor.
 
 mod pause;
 pub(super) mod ranking;

@@ -61,7 +61,7 @@ pub(super) fn begin(cx: &mut Context<'_>, term: u64) {
     let previous = cx.state.pause.last.filter(|_| cx.state.pause.has_extended_leases(cx.now));
     let is_repeated = match previous {
         Some(previous) => previous.is_repeated || previous.term != term,
-        // A peer whose pause lasts may have seen the same fault.
+        // A peer in its own pause may have seen the same fault.
         None => peer_reports(cx, |it| it.has_extended_leases && !it.has_handed_over),
     };
     let expiry = previous.filter(|_| !cx.leads()).map_or_else(|| expiry_time(cx), |it| it.expiry);
