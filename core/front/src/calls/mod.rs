@@ -276,13 +276,13 @@ fn revision(answer: &Bytes) -> i64 {
 }
 
 /// Cancels a call after its deadline.
-async fn within<T>(
+pub(crate) async fn within<T, E: From<RpcError>>(
     deadline: Option<Duration>,
-    answer: Pin<&mut impl Future<Output = Result<T, RpcError>>>,
-) -> Result<T, RpcError> {
+    answer: Pin<&mut impl Future<Output = Result<T, E>>>,
+) -> Result<T, E> {
     match deadline {
         None => answer.await,
-        Some(deadline) => tokio::time::timeout(deadline, answer).await.unwrap_or(Err(DEADLINE)),
+        Some(deadline) => tokio::time::timeout(deadline, answer).await.map_err(|_| DEADLINE)?,
     }
 }
 

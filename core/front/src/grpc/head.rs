@@ -102,10 +102,9 @@ impl Head {
         Err(Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding {name:?}")))
     }
 
-    /// Returns the time until the deadline. Fails if that has passed.
-    pub(super) fn time_left(self) -> Result<Option<Duration>, Status> {
-        let left = |deadline: Instant| deadline.checked_duration_since(Instant::now()).ok_or(DEADLINE);
-        Ok(self.deadline.map(left).transpose()?)
+    /// Returns the time until the deadline.
+    pub(super) fn time_left(self) -> Option<Duration> {
+        self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Completes the response to a request with these `headers`. It repeats their subtype and their encoding.

@@ -17,7 +17,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::body::Incoming;
 use prost::Message;
 use stanchion_api::txn;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::sleep_until;
 use tonic::Status;
 
 use crate::calls::codec::{Decoder, Kind, Source};
@@ -66,8 +66,12 @@ pub(crate) async fn unary(
             }
             decode(message, Kind::Unary)
         };
-        let request = until(head.deadline, pin!(receiving)).await?;
-        let answer = calls::unary(front.clone(), route, call_info, head.time_left()?, request).await?;
+        let request = calls::within(head.time_left(), pin!(receiving)).await?;
+        let left = head.time_left();
+        if left.is_some_and(|left| left.is_zero()) {
+            return Err(DEADLINE.into());
+        }
+        let answer = calls::unary(front.clone(), route, call_info, left, request).await?;
         Ok(match answer.into_deferred() {
             // The prefix needs the length, so a message in pieces cannot be compressed.
             Ok(deferred) => message::answer_in_pieces(&front, requester(), *deferred),
@@ -105,7 +109,7 @@ pub(crate) async fn server_stream(
         let answers = calls::server_stream(front.clone(), route, call_info, request).await?;
         Ok(streamed(front, requester, head, answers))
     });
-    head.respond(&headers, until(head.deadline, answer).await)
+    head.respond(&headers, calls::within(head.time_left(), answer).await)
 }
 
 /// Serves a call with a stream of requests and a stream of responses.
@@ -126,22 +130,11 @@ pub(crate) async fn both_stream<Req: Message + Default + 'static>(
             calls::both_stream(front.clone(), route, call_info, decoder.into_stream(), serve).await?;
         Ok(streamed(front, requester, head, answers))
     });
-    head.respond(&headers, until(head.deadline, answer).await)
+    head.respond(&headers, calls::within(head.time_left(), answer).await)
 }
 
 fn decoder<B: Source>(front: &Front, body: B, head: Head, kind: Kind) -> Decoder<B> {
     Decoder::new(body, kind, front.limits.max_message_bytes()).with_gzip(head.has_gzip)
-}
-
-/// Runs a step of a call until its deadline.
-async fn until<T>(
-    deadline: Option<Instant>,
-    step: Pin<&mut impl Future<Output = Result<T, Status>>>,
-) -> Result<T, Status> {
-    match deadline {
-        None => step.await,
-        Some(deadline) => timeout_at(deadline, step).await.map_err(|_| DEADLINE)?,
-    }
 }
 
 /// Creates a response with a stream of messages, which ends at the deadline.
