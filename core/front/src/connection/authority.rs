@@ -1,8 +1,6 @@
-//! Hides an HTTP/2 `:authority` that the HTTP library would refuse. etcd accepts any text there.
+//! Replaces each HTTP/2 `:authority` with commas. etcd accepts any text there, and the HTTP library only a host.
 //!
 //! gRPC libraries send a list of addresses, the path of a socket, or an IPv6 address without brackets, and proxies pass it on.
-//! Commas replace such a text, and one that two reads divide. Only the console uses the authority, for browsers that do not name
-//! the site of a request.
 //!
 //! No field grows, so the HPACK table of this side keeps each entry that the client still uses.
 
@@ -25,7 +23,7 @@ pub(super) struct AuthorityMask {
     /// Number of fields of the present block that have begun.
     fields: u8,
     next: Next,
-    /// The present field is an invalid authority, as far as it has arrived.
+    /// The present field is the authority, as far as it has arrived.
     is_authority: bool,
 }
 
@@ -65,12 +63,11 @@ impl AuthorityMask {
         while !bytes.is_empty() {
             let (len, is_payload) = self.frames.next_part();
             let (part, rest) = bytes.split_at_mut(len.min(bytes.len()));
-            let mut unread = &mut *part;
-            while let Some(byte) = unread.split_off_first_mut() {
+            for byte in &mut *part {
                 if !is_payload || matches!(self.next, Next::Ignored) {
                     break;
                 }
-                self.next = self.step(byte, unread);
+                self.next = self.step(byte);
             }
             self.frames.feed(part, |frame| match frame.kind {
                 HEADERS if frame.flags & EXTRAS == 0 => (self.next, self.fields) = (Next::Field, 0),
@@ -99,11 +96,11 @@ impl AuthorityMask {
         }
     }
 
-    fn step(&mut self, byte: &mut u8, ahead: &[u8]) -> Next {
+    fn step(&mut self, byte: &mut u8) -> Next {
         match self.next {
             Next::Ignored => Next::Ignored,
             Next::Field => self.field(byte),
-            Next::Length(Integer::ValueLength) if self.is_authority && !is_valid(*byte, ahead) => {
+            Next::Length(Integer::ValueLength) if self.is_authority => {
                 *byte &= !HUFFMAN;
                 self.begin(Integer::ValueLength, *byte, 0x7f)
             }
@@ -162,45 +159,6 @@ impl Next {
     }
 }
 
-/// Whether all of a string has arrived, and the library accepts it as an authority. `first` is the first byte of its length.
-fn is_valid(first: u8, ahead: &[u8]) -> bool {
-    let sent = match (first & !HUFFMAN, ahead) {
-        (len @ ..0x7f, _) => ahead.get(..usize::from(len)),
-        (len, [more @ ..0x80, rest @ ..]) => rest.get(..usize::from(len + more)),
-        // No host has a longer name.
-        _ => None,
-    };
-    let text = if first & HUFFMAN == 0 { sent.map(<[u8]>::to_vec) } else { sent.and_then(decode_huffman) };
-    text.is_some_and(|text| http::uri::Authority::try_from(text).is_ok())
-}
-
-/// Decodes the canonical Huffman code of HPACK. `None` at a code of over 13 bits, which no character of an authority has.
-fn decode_huffman(coded: &[u8]) -> Option<Vec<u8>> {
-    const BY_LENGTH: [&[u8]; 13] = [
-        b"",
-        b"",
-        b"",
-        b"",
-        b"012aceiost",
-        b" %-./3456789=A_bdfghlmnpru",
-        b":BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz",
-        b"&*,;XZ",
-        b"",
-        b"!\"()?",
-        b"'+|",
-        b"#>",
-        b"\0$@[]~",
-    ];
-    let (mut text, mut bits, mut rank) = (Vec::new(), 0, 0);
-    for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| usize::from(byte >> at & 1))) {
-        let symbols = BY_LENGTH.get(bits)?;
-        rank = 2 * rank + bit;
-        text.extend(symbols.get(rank));
-        (bits, rank) = rank.checked_sub(symbols.len()).map_or((0, 0), |rank| (bits + 1, rank));
-    }
-    Some(text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::frames::{DATA, END_HEADERS};
@@ -227,8 +185,8 @@ mod tests {
     }
 
     #[test]
-    fn only_an_invalid_authority_changes_in_any_chunks() {
-        for sent in ["a:1,b:2", "a:1%2Cb:2", "[::1]:1,[::2]:2", "run%2Fetcd", "::1:2379"] {
+    fn only_the_authority_changes_in_any_chunks() {
+        for sent in ["a:1", "a:1,b:2", "a:1%2Cb:2", "[::1]:1,[::2]:2", "run%2Fetcd", "::1:2379"] {
             let read = &",".repeat(sent.len());
             read.parse::<http::uri::Authority>().unwrap();
             for piece in 1..=requests(sent).len() {
@@ -240,27 +198,17 @@ mod tests {
     }
 
     #[test]
-    fn the_examples_of_rfc_7541_are_decoded() {
-        assert_eq!(
-            decode_huffman(b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff").unwrap(),
-            b"www.example.com"
-        );
-        assert_eq!(decode_huffman(b"\xa8\xeb\x10\x64\x9c\xbf").unwrap(), b"no-cache");
-        assert_eq!(decode_huffman(b"\xff\xff"), None);
-    }
-
-    #[test]
     fn each_request_of_a_proxy_gets_a_valid_authority() {
-        let first = frame(HEADERS, END_HEADERS, 1, b"\x83\x86\x01\x12[fe80::1%25eth0]:1\x84");
+        let first = frame(HEADERS, END_HEADERS, 1, b"\x83\x86\x01\x03,,,\x84");
         let requests = |block: &[u8]| [first.clone(), frame(HEADERS, END_HEADERS, 3, block)].concat();
         for (sent, read) in [
             (&b"\x83\x86\x84\x81"[..], &b"\x83\x86\x84\x8f"[..]),
             (b"\x83\x86\x84\x41\x03::1", b"\x83\x86\x84\x41\x03,,,"),
             // `run%2Fetcd.sock` and `no-cache` in the Huffman code.
             (b"\x41\x8b\xb2\xda\x95\x16\x12\xa4\x92\x2e\x83\x93\xaf\x83", b"\x41\x0b,,,,,,,,,,,\x83"),
-            (b"\x41\x86\xa8\xeb\x10\x64\x9c\xbf", b"\x41\x86\xa8\xeb\x10\x64\x9c\xbf"),
-            (b"\x83\x86\x84\x41\x03a:1", b"\x83\x86\x84\x41\x03a:1"),
-            (b"\x20\x83\x86\x41\x01a\x84", b"\x20\x83\x86\x41\x01a\x84"),
+            (b"\x41\x86\xa8\xeb\x10\x64\x9c\xbf", b"\x41\x06,,,,,,"),
+            (b"\x83\x86\x84\x41\x03a:1", b"\x83\x86\x84\x41\x03,,,"),
+            (b"\x20\x83\x86\x41\x01a\x84", b"\x20\x83\x86\x41\x01,\x84"),
         ] {
             let mut bytes = requests(sent);
             AuthorityMask::default().apply(&mut bytes);
