@@ -18,7 +18,9 @@ use tokio::time::timeout;
 use tonic::body::Body;
 
 use crate::calls::forward::tunnel;
-use crate::connection::accept::{Client, ClientInfo, CommonName, Listener, Security, Socket, Stream, accept};
+use crate::connection::accept::{
+    Arrival, Client, ClientInfo, CommonName, Listener, Security, Stream, accept,
+};
 use crate::connection::coalescing::CoalescingWriter;
 use crate::connection::executor::CallExecutor;
 use crate::connection::half_closed::{HalfClosed, PendingResponse};
@@ -116,7 +118,7 @@ pub async fn serve_with(
     let permits = front.permits.of(offer).clone();
     let mut connections = JoinSet::new();
     // An accepted connection that waits for a permit. No other connection is accepted meanwhile.
-    let mut waiting: Option<Socket> = None;
+    let mut waiting: Option<Arrival> = None;
     let mut warned: Option<Instant> = None;
     loop {
         let (socket, permit) = tokio::select! {
@@ -207,7 +209,7 @@ async fn stopping(stop: &mut watch::Receiver<bool>) {
 fn admit(
     connections: &mut JoinSet<()>,
     front: Arc<Front>,
-    socket: Socket,
+    socket: Arrival,
     security: Security,
     permit: OwnedSemaphorePermit,
     offer: Offer,
@@ -221,7 +223,7 @@ fn admit(
 /// connection.
 async fn dispatch(
     front: Arc<Front>,
-    socket: Socket,
+    socket: Arrival,
     security: Security,
     permit: OwnedSemaphorePermit,
     offer: Offer,

@@ -25,7 +25,7 @@ use tonic::Status;
 
 use crate::HttpResponse;
 use crate::connection::Offer;
-use crate::connection::accept::{Listener, Security, Socket, accept};
+use crate::connection::accept::{Arrival, Listener, Security, accept};
 use crate::connection::frames::read_until_request;
 use crate::grpc::status;
 use crate::http::health::Query;
@@ -100,7 +100,7 @@ pub async fn serve_waiting(
 // Each crate that awaits an `async` function compiles its body again. This function keeps the protocols out of it.
 fn admit(
     connections: &mut JoinSet<()>,
-    socket: Socket,
+    socket: Arrival,
     security: Security,
     metrics: Arc<Metrics>,
     awaited: Awaited,
@@ -114,7 +114,7 @@ fn admit(
 }
 
 async fn converse(
-    socket: Socket,
+    socket: Arrival,
     security: &Security,
     metrics: Arc<Metrics>,
     awaited: Awaited,

@@ -15,10 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite, Interest};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
+use tokio_util::either::Either::{self, Left, Right};
 
 use crate::connection::handshakes::Handshakes;
 use crate::connection::origin::Origin;
-use crate::connection::tls_socket::TlsSocket;
 
 /// A listening socket for clients.
 #[derive(Debug)]
@@ -74,14 +74,14 @@ const TCP_KEEP_ALIVE: Duration = Duration::from_secs(30);
 #[cfg(target_os = "linux")]
 const SOCKET_UNSENT_BYTES: u32 = 128 << 10;
 
-/// A new connection, before the first read.
-pub(crate) enum Socket {
-    Tcp(TcpStream, SocketAddr),
-    Unix(UnixStream),
-}
+/// The socket of a client.
+pub(crate) type Socket = Either<TcpStream, UnixStream>;
+
+/// A new connection, before the first read. Clients of a Unix socket have no address.
+pub(crate) type Arrival = (Socket, Option<SocketAddr>);
 
 impl Listener {
-    pub(crate) async fn accept(&self) -> io::Result<Socket> {
+    pub(crate) async fn accept(&self) -> io::Result<Arrival> {
         Ok(match self {
             Listener::Tcp(listener) => {
                 let (stream, remote) = listener.accept().await?;
@@ -91,54 +91,36 @@ impl Listener {
                 // Some sandboxes lack this option. The connection works without it.
                 #[cfg(target_os = "linux")]
                 let _ = SockRef::from(&stream).set_tcp_notsent_lowat(SOCKET_UNSENT_BYTES);
-                Socket::Tcp(stream, remote)
+                (Left(stream), Some(remote))
             }
-            Listener::Unix(listener) => Socket::Unix(listener.accept().await?.0),
-            Listener::Local(listener) => Socket::Unix(listener.accept().await?),
+            Listener::Unix(listener) => (Right(listener.accept().await?.0), None),
+            Listener::Local(listener) => (Right(listener.accept().await?), None),
         })
     }
 }
 
-/// Protocol of a connection, detected from its first bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Protocol {
-    Http2,
-    Http1,
-    Tls,
+/// The type of a TLS handshake record. No method of HTTP/1.1 begins like it, or like the preface of HTTP/2.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+/// Waits for the client's first bytes, which stay in the receive buffer.
+async fn first_bytes(socket: &Socket) -> io::Result<[u8; 2]> {
+    let mut bytes = [0; 2];
+    let mut peek = |socket: BorrowedFd<'_>| Ok(recv(socket, &mut bytes, RecvFlags::PEEK)?);
+    match socket {
+        Left(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await?,
+        Right(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await?,
+    };
+    Ok(bytes)
 }
 
-impl Protocol {
-    /// Detects the protocol. No supported HTTP/1.1 method starts like the HTTP/2 preface or with a control
-    /// character.
-    fn of(bytes: [u8; 2]) -> Protocol {
-        match bytes {
-            [b'P', b'R'] => Protocol::Http2,
-            // Type of a TLS handshake record.
-            [0x16, _] => Protocol::Tls,
-            _ => Protocol::Http1,
-        }
+/// Registers a socket with the event loop of `runtime`. A TLS session keeps its socket, so a duplicate replaces it in place.
+pub(super) fn move_to(socket: &mut Socket, runtime: &Handle) -> io::Result<()> {
+    let _guard = runtime.enter();
+    match socket {
+        Left(stream) => *stream = TcpStream::from_std(stream.as_fd().try_clone_to_owned()?.into())?,
+        Right(stream) => *stream = UnixStream::from_std(stream.as_fd().try_clone_to_owned()?.into())?,
     }
-}
-
-impl Socket {
-    /// Returns the client's address. Clients of a Unix socket have none.
-    fn remote(&self) -> Option<SocketAddr> {
-        match self {
-            Socket::Tcp(_, remote) => Some(*remote),
-            Socket::Unix(_) => None,
-        }
-    }
-
-    /// Waits for the client's first bytes, which stay in the receive buffer.
-    async fn protocol(&self) -> io::Result<Protocol> {
-        let mut protocol = [0; 2];
-        let mut peek = |socket: BorrowedFd<'_>| Ok(recv(socket, &mut protocol, RecvFlags::PEEK)?);
-        match self {
-            Socket::Tcp(stream, _) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await?,
-            Socket::Unix(stream) => stream.async_io(Interest::READABLE, || peek(stream.as_fd())).await?,
-        };
-        Ok(Protocol::of(protocol))
-    }
+    Ok(())
 }
 
 /// An accepted client.
@@ -151,7 +133,7 @@ pub(crate) struct Client {
 /// A connection after the optional TLS handshake.
 pub(crate) enum Connection {
     Plain(Socket),
-    Secure(Box<TlsStream<TlsSocket>>),
+    Secure(Box<TlsStream<Socket>>),
 }
 
 /// Common name of the verified client certificate. It is attached to each request of the connection.
@@ -171,48 +153,34 @@ pub(crate) struct ClientInfo {
 impl Connection {
     /// Registers the connection with the event loop of `runtime`.
     pub(crate) fn move_to(self, runtime: &Handle) -> io::Result<Box<dyn Stream>> {
-        let _guard = runtime.enter();
-        Ok(match self {
-            Connection::Plain(Socket::Tcp(stream, _)) => Box::new(TcpStream::from_std(stream.into_std()?)?),
-            Connection::Plain(Socket::Unix(stream)) => Box::new(UnixStream::from_std(stream.into_std()?)?),
-            Connection::Secure(mut stream) => {
-                stream.io_mut().move_to(runtime)?;
-                stream
-            }
-        })
+        match self {
+            Connection::Plain(mut socket) => move_to(&mut socket, runtime).map(|()| Box::new(socket) as _),
+            Connection::Secure(mut stream) => move_to(stream.io_mut(), runtime).map(|()| stream as _),
+        }
     }
 
     /// Registers the connection with the event loop of `workers`, the current runtime. Only a TLS handshake
     /// has moved it away.
     pub(crate) fn on_current(self, workers: &Handle) -> io::Result<Box<dyn Stream>> {
         match self {
-            Connection::Plain(Socket::Tcp(stream, _)) => Ok(Box::new(stream)),
-            Connection::Plain(Socket::Unix(stream)) => Ok(Box::new(stream)),
+            Connection::Plain(socket) => Ok(Box::new(socket)),
             secure @ Connection::Secure(_) => secure.move_to(workers),
         }
     }
 }
 
 /// Waits for the client's first bytes and for the TLS handshake. Returns `None` if the handshake fails.
-pub(crate) async fn accept(socket: Socket, security: &Security) -> io::Result<Option<Client>> {
+pub(crate) async fn accept((socket, remote): Arrival, security: &Security) -> io::Result<Option<Client>> {
     let handshakes = match security {
         Security::Tls(handshakes) => handshakes,
-        Security::Plain | Security::Either(_) => match (socket.protocol().await?, security) {
-            (Protocol::Tls, Security::Either(handshakes)) => handshakes,
-            (protocol, _) => {
-                let origin = Origin::new(socket.remote(), None);
+        Security::Plain | Security::Either(_) => match (first_bytes(&socket).await?, security) {
+            ([TLS_HANDSHAKE, _], Security::Either(handshakes)) => handshakes,
+            (bytes, _) => {
+                let (connection, origin) = (Connection::Plain(socket), Origin::new(remote, None));
                 let client_info = ClientInfo { is_secure: false, common_name: None, origin, seen: None };
-                return Ok(Some(Client {
-                    connection: Connection::Plain(socket),
-                    is_http2: protocol == Protocol::Http2,
-                    client_info,
-                }));
+                return Ok(Some(Client { connection, is_http2: bytes == *b"PR", client_info }));
             }
         },
-    };
-    let (socket, remote) = match socket {
-        Socket::Tcp(stream, remote) => (TlsSocket::Tcp(stream), Some(remote)),
-        Socket::Unix(stream) => (TlsSocket::Unix(stream), None),
     };
     Ok(handshakes.accept(socket, remote).await.map(|accepted| Client {
         connection: Connection::Secure(Box::new(accepted.stream)),
@@ -234,7 +202,7 @@ mod tests {
     async fn connections_are_probed_every_30_seconds() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let Socket::Tcp(stream, _) = Listener::Tcp(listener).accept().await.unwrap() else {
+        let (Left(stream), _) = Listener::Tcp(listener).accept().await.unwrap() else {
             panic!("it is a TCP listener");
         };
         let socket = SockRef::from(&stream);

@@ -2,7 +2,6 @@
 //! run them with pauses, so that they hardly delay requests.
 
 use std::cell::Cell;
-use std::fmt;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -15,16 +14,17 @@ use stanchion_tls::{Accepted, Acceptor};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 
-use crate::connection::tls_socket::TlsSocket;
+use crate::connection::accept::{Socket, move_to};
 
 /// Handle to the handshake threads. They end when the last clone is dropped.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Handshakes {
     acceptor: Acceptor,
     threads: Arc<Threads>,
 }
 
 /// A runtime that can be dropped within another runtime.
+#[derive(Debug)]
 struct Threads(Option<Runtime>);
 
 impl Drop for Threads {
@@ -32,12 +32,6 @@ impl Drop for Threads {
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-impl fmt::Debug for Handshakes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Handshakes").field("acceptor", &self.acceptor).finish_non_exhaustive()
     }
 }
 
@@ -59,11 +53,11 @@ impl Handshakes {
     /// Runs the handshake of a connection from `remote`. Returns `None` if it fails, and logs the reason.
     pub(crate) async fn accept(
         &self,
-        mut socket: TlsSocket,
+        mut socket: Socket,
         remote: Option<SocketAddr>,
-    ) -> Option<Accepted<TlsSocket>> {
+    ) -> Option<Accepted<Socket>> {
         let runtime = self.threads.0.as_ref()?.handle();
-        if let Err(error) = socket.move_to(runtime) {
+        if let Err(error) = move_to(&mut socket, runtime) {
             tracing::debug!(%error, "a connection ended before its handshake");
             return None;
         }

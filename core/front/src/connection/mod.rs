@@ -16,7 +16,6 @@ mod link_window;
 pub(crate) mod origin;
 mod pings;
 pub(crate) mod progress;
-pub(crate) mod tls_socket;
 pub(crate) mod transfers;
 pub(crate) mod unread;
 pub(crate) mod wake_flag;
