@@ -6,11 +6,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Buf;
+use http_body::Frame;
+use http_body_util::BodyExt as _;
 use hyper::body::{Body as _, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use stanchion_member::{SeenRevision, Tunnel};
-use tokio::io::{copy, sink};
+use tokio::io::{copy, join, sink};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
@@ -26,10 +29,10 @@ use crate::connection::executor::CallExecutor;
 use crate::connection::half_closed::{HalfClosed, PendingResponse};
 use crate::connection::inspected::Inspected;
 use crate::connection::origin::Origin;
-use crate::connection::progress::Progress;
 use crate::connection::unread::ReadToEnd;
 use crate::connection::{Offer, connection_limits};
 use crate::grpc::message::Answer;
+use crate::grpc::prefixed::Prefixed;
 use crate::{Front, grpc, http as plain, methods};
 
 /// Minimum interval between two warnings about the number of connections.
@@ -284,10 +287,10 @@ async fn connection(
     let builder = connection_limits::builder(limits, executor.clone());
     // As in etcd, where a generic HTTP/2 server answers on TLS ports that serve more than gRPC.
     let ping_interval_min = (!client_info.is_secure || offer == Offer::Grpc).then_some(limits.keepalive_min);
-    let writer = CoalescingWriter::new(Progress(stream, client_info.origin.clone()));
-    let stream = Inspected::new(writer.clone(), ping_interval_min, permit);
+    let writer = CoalescingWriter::new(stream, client_info.origin.clone());
     let pending_response = PendingResponse::default();
-    let stream = HalfClosed::new(stream, pending_response.clone());
+    let input = HalfClosed { stream: writer.clone(), response: pending_response.clone() };
+    let stream = Inspected::new(join(input, writer.clone()), ping_interval_min, permit);
     let (serving, origin, calls) = (front.clone(), client_info.origin.clone(), executor.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         let mut client_info = client_info.clone();
@@ -304,7 +307,8 @@ async fn connection(
                 response
             });
         }
-        async move { Ok::<_, Infallible>(answer.await.map(|body| Progress(body, origin))) }
+        let count = move |frame: &Frame<Prefixed>| origin.taken(frame.data_ref().map_or(0, Buf::remaining));
+        async move { Ok::<_, Infallible>(answer.await.map(|body| body.inspect_frame(count))) }
     });
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     let mut input = writer.clone();

@@ -1,10 +1,11 @@
 //! The unsent bytes and the progress of a connection and of its streams.
 
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use futures_util::task::AtomicWaker;
@@ -25,7 +26,7 @@ pub(crate) struct Account {
     /// Bytes that the socket has moved.
     pub(super) progress: AtomicUsize,
     /// The socket has refused the last write.
-    pub(super) is_congested: AtomicBool,
+    is_congested: AtomicBool,
     /// Number of running HTTP/2 streams.
     pub(super) streams: AtomicUsize,
     /// Signals the first holding.
@@ -63,6 +64,15 @@ struct Holder {
 impl Account {
     pub(crate) fn progress(&self, bytes: usize) {
         self.progress.fetch_add(bytes, Relaxed);
+    }
+
+    /// Notes the result of a write to the socket, and returns it.
+    pub(super) fn written(&self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        self.is_congested.store(result.is_pending(), Relaxed);
+        if let Poll::Ready(Ok(bytes)) = result {
+            self.progress(bytes);
+        }
+        result
     }
 
     /// Resolves when the connection has made no progress for `patience`.

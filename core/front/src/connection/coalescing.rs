@@ -1,5 +1,6 @@
 //! Coalescing writer for a socket: sends all writes of a connection during one poll with one system call. The
 //! HTTP/2 library writes frame headers and payloads separately, and flushes after each large DATA frame.
+//! The bytes that the socket moves count as the progress of its connection.
 
 use std::future::poll_fn;
 use std::io;
@@ -10,6 +11,8 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use stanchion_sync::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use crate::connection::origin::Origin;
 
 /// Maximum number of buffered bytes. More data is written before the flush.
 const BUFFERED_MAX: usize = 64 * 1024;
@@ -22,6 +25,7 @@ pub(crate) struct CoalescingWriter<S>(Arc<Mutex<Buffered<S>>>);
 
 struct Buffered<S> {
     stream: S,
+    origin: Origin,
     out: BytesMut,
     /// Whether flushes have no effect, because [`CoalescingWriter::run`] flushes after the poll.
     is_delayed: bool,
@@ -36,9 +40,10 @@ impl<S> Clone for CoalescingWriter<S> {
 }
 
 impl<S: AsyncWrite + Unpin> CoalescingWriter<S> {
-    pub(crate) fn new(stream: S) -> CoalescingWriter<S> {
+    pub(crate) fn new(stream: S, origin: Origin) -> CoalescingWriter<S> {
         CoalescingWriter(Arc::new(Mutex::new(Buffered {
             stream,
+            origin,
             out: BytesMut::new(),
             is_delayed: false,
             error: None,
@@ -73,7 +78,9 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
     /// Writes the whole buffer to the socket.
     fn send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.out.is_empty() {
-            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.out))?;
+            let written = ready!(
+                self.origin.account().written(Pin::new(&mut self.stream).poll_write(context, &self.out))
+            )?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -94,7 +101,7 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
             ready!(self.send(context))?;
         }
         if self.out.is_empty() && buf.len() > BUFFERED_MAX / 4 {
-            return Pin::new(&mut self.stream).poll_write(context, buf);
+            return self.origin.account().written(Pin::new(&mut self.stream).poll_write(context, buf));
         }
         if self.out.len() + buf.len() > self.out.capacity().max(GROWN_MAX) {
             self.out.reserve(BUFFERED_MAX - self.out.len());
@@ -110,7 +117,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingWriter<S> {
         context: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0.lock().stream).poll_read(context, buf)
+        let (Buffered { stream, origin, .. }, before) = (&mut *self.0.lock(), buf.filled().len());
+        Pin::new(stream)
+            .poll_read(context, buf)
+            .map_ok(|()| origin.account().progress(buf.filled().len() - before))
     }
 }
 
@@ -149,7 +159,7 @@ mod tests {
     #[tokio::test]
     async fn data_arrives_in_order_after_a_flush() {
         let (near, mut far) = tokio::io::duplex(1000);
-        let mut near = CoalescingWriter::new(near);
+        let mut near = CoalescingWriter::new(near, Origin::new(None, None));
         near.write_all(b"ab").await.unwrap();
         near.write_all(b"c").await.unwrap();
         let mut seen = [0; 3];
@@ -176,7 +186,7 @@ mod tests {
     #[tokio::test]
     async fn a_connection_sends_once_per_poll() {
         let (near, mut far) = tokio::io::duplex(1000);
-        let writer = CoalescingWriter::new(near);
+        let writer = CoalescingWriter::new(near, Origin::new(None, None));
         let mut socket = writer.clone();
         let (begin, begun) = oneshot::channel();
         tokio::spawn(async move {
@@ -199,7 +209,7 @@ mod tests {
     #[tokio::test]
     async fn the_rest_follows_when_a_full_socket_has_space() {
         let (near, mut far) = tokio::io::duplex(10);
-        let writer = CoalescingWriter::new(near);
+        let writer = CoalescingWriter::new(near, Origin::new(None, None));
         let mut socket = writer.clone();
         tokio::spawn(async move {
             let connection = pin!(async {
@@ -218,7 +228,7 @@ mod tests {
     async fn a_connection_learns_of_an_error_after_its_poll() {
         let (near, far) = tokio::io::duplex(10);
         drop(far);
-        let writer = CoalescingWriter::new(near);
+        let writer = CoalescingWriter::new(near, Origin::new(None, None));
         let mut socket = writer.clone();
         let connection = pin!(async {
             socket.write_all(b"ab").await.unwrap();

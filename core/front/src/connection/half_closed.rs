@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures_util::task::AtomicWaker;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 
 /// Whether the connection is processing a request that must be answered even if the client has closed its
 /// sending side.
@@ -38,16 +38,10 @@ impl PendingResponse {
     }
 }
 
-/// A socket that hides the end of its input while a response is being created.
+/// The input of a socket. It hides its end while a response is being created.
 pub(crate) struct HalfClosed<S> {
-    stream: S,
-    response: PendingResponse,
-}
-
-impl<S> HalfClosed<S> {
-    pub(crate) fn new(stream: S, response: PendingResponse) -> HalfClosed<S> {
-        HalfClosed { stream, response }
-    }
+    pub(crate) stream: S,
+    pub(crate) response: PendingResponse,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for HalfClosed<S> {
@@ -64,23 +58,5 @@ impl<S: AsyncRead + Unpin> AsyncRead for HalfClosed<S> {
             return Poll::Pending;
         }
         read
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for HalfClosed<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, buf)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }

@@ -15,7 +15,6 @@ pub(crate) mod inspected;
 mod link_window;
 pub(crate) mod origin;
 mod pings;
-pub(crate) mod progress;
 pub(crate) mod transfers;
 pub(crate) mod unread;
 pub(crate) mod wake_flag;

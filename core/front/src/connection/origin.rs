@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use http::Extensions;
 use hyper::client::conn::http2::SendRequest;
@@ -83,6 +84,13 @@ impl Origin {
 
     pub(super) fn stream(&self) -> Option<&Arc<StreamAccount>> {
         self.stream.as_ref()
+    }
+
+    /// Counts bytes that the connection has taken from this stream.
+    pub(crate) fn taken(&self, bytes: usize) {
+        if let Some(stream) = &self.stream {
+            stream.progress.fetch_add(bytes, Relaxed);
+        }
     }
 
     /// Returns the connection of a plain HTTP request.
