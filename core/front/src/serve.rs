@@ -14,7 +14,6 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use stanchion_member::{SeenRevision, Tunnel};
 use tokio::io::{copy, join, sink};
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -25,6 +24,7 @@ use crate::connection::accept::{
     Arrival, Client, ClientInfo, CommonName, Listener, Security, Stream, accept,
 };
 use crate::connection::coalescing::CoalescingWriter;
+use crate::connection::event_loops::run_on;
 use crate::connection::executor::CallExecutor;
 use crate::connection::half_closed::{HalfClosed, PendingResponse};
 use crate::connection::inspected::Inspected;
@@ -151,7 +151,8 @@ pub async fn serve_with(
             }
         };
         if let Some(socket) = socket {
-            admit(&mut connections, front.clone(), socket, security.clone(), permit, offer, stop.clone());
+            let admitted = Admitted { front: front.clone(), permit, offer, stop: stop.clone() };
+            admit(&mut connections, admitted, socket, security.clone());
         }
     }
     // An open port would hold new clients in its backlog. A refusal sends them to another member at once.
@@ -177,24 +178,10 @@ async fn serve_tunnels(
             (client.common_name.clone().map(CommonName), Origin::of_client(client, true));
         // As with TLS, the content type tells gRPC from JSON, and pings have no limit.
         let client_info = ClientInfo { is_secure: true, common_name, origin, seen: None };
-        let serving = connection(
-            front.clone(),
-            Box::new(stream),
-            true,
-            client_info,
-            permit,
-            Offer::Everything,
-            stop.clone(),
-        );
+        let admitted =
+            Admitted { front: front.clone(), permit, offer: Offer::Everything, stop: stop.clone() };
         let slot = front.event_loops.slot();
-        let runtime = slot.runtime.clone();
-        connections.spawn_on(
-            async move {
-                serving.await;
-                drop(slot);
-            },
-            &runtime,
-        );
+        connections.spawn(slot.run(connection(admitted, Box::new(stream), true, client_info)));
     }
     drop((tunnels, stop));
     while connections.join_next().await.is_some() {}
@@ -207,80 +194,51 @@ async fn stopping(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await.map(|_| ());
 }
 
-/// Serves a connection in a new task.
-// Each crate that awaits an `async` function compiles its body again. This function keeps the protocols out of it.
-fn admit(
-    connections: &mut JoinSet<()>,
+/// The settings and the permit of one connection.
+struct Admitted {
     front: Arc<Front>,
-    socket: Arrival,
-    security: Security,
     permit: OwnedSemaphorePermit,
     offer: Offer,
     stop: watch::Receiver<bool>,
-) {
-    connections.spawn(dispatch(front, socket, security, permit, offer, stop));
+}
+
+/// Serves a connection in a new task.
+// Each crate that awaits an `async` function compiles its body again. This function keeps the protocols out of it.
+fn admit(connections: &mut JoinSet<()>, admitted: Admitted, socket: Arrival, security: Security) {
+    connections.spawn(async move {
+        if let Err(error) = dispatch(admitted, socket, &security).await {
+            tracing::debug!(%error, "a connection ended before it began");
+        }
+    });
 }
 
 /// Assigns a connection to a thread: gRPC to an event loop, everything else to a worker, because it may have
 /// to produce much JSON. The client's first two bytes decide. If only one has arrived, a worker serves the
 /// connection.
-async fn dispatch(
-    front: Arc<Front>,
-    socket: Arrival,
-    security: Security,
-    permit: OwnedSemaphorePermit,
-    offer: Offer,
-    mut stop: watch::Receiver<bool>,
-) {
+async fn dispatch(mut admitted: Admitted, socket: Arrival, security: &Security) -> io::Result<()> {
     let accepted = tokio::select! {
-        accepted = accept(socket, &security) => accepted,
-        () = stopping(&mut stop) => return,
+        accepted = accept(socket, security) => accepted?,
+        () = stopping(&mut admitted.stop) => None,
     };
-    let served = match accepted {
-        Ok(Some(client)) if client.is_http2 && offer != Offer::Metrics => {
-            on_event_loop(&front, client, permit, offer, stop).await
-        }
-        Ok(Some(client)) => match client.connection.on_current(front.event_loops.workers()) {
-            Ok(stream) => {
-                connection(front, stream, client.is_http2, client.client_info, permit, offer, stop).await;
-                Ok(())
-            }
-            Err(error) => Err(error),
-        },
-        Ok(None) => Ok(()),
-        Err(error) => Err(error),
-    };
-    if let Err(error) = served {
-        tracing::debug!(%error, "a connection ended before it began");
+    let Some(Client { connection: socket, is_http2, client_info }) = accepted else { return Ok(()) };
+    if is_http2 && admitted.offer != Offer::Metrics {
+        let slot = admitted.front.event_loops.slot();
+        let stream = socket.move_to(&slot.runtime)?;
+        slot.run(connection(admitted, stream, is_http2, client_info)).await;
+    } else {
+        let stream = socket.on_current(admitted.front.event_loops.workers())?;
+        connection(admitted, stream, is_http2, client_info).await;
     }
-}
-
-async fn on_event_loop(
-    front: &Arc<Front>,
-    client: Client,
-    permit: OwnedSemaphorePermit,
-    offer: Offer,
-    stop: watch::Receiver<bool>,
-) -> io::Result<()> {
-    let slot = front.event_loops.slot();
-    let stream = client.connection.move_to(&slot.runtime)?;
-    // Dropping the set cancels the connection.
-    let mut task = JoinSet::new();
-    let serving = connection(front.clone(), stream, true, client.client_info, permit, offer, stop);
-    task.spawn_on(serving, &slot.runtime);
-    task.join_next().await;
     Ok(())
 }
 
 async fn connection(
-    front: Arc<Front>,
+    admitted: Admitted,
     stream: Box<dyn Stream>,
     is_http2: bool,
     mut client_info: ClientInfo,
-    permit: OwnedSemaphorePermit,
-    offer: Offer,
-    mut stop: watch::Receiver<bool>,
 ) {
+    let Admitted { front, permit, offer, mut stop } = admitted;
     let limits = &front.limits;
     client_info.seen = front.backend.upstream().map(|_| SeenRevision::default());
     let executor = CallExecutor::default();
@@ -387,7 +345,13 @@ fn answer(
     };
     match (http2, is_call) {
         // Producing much JSON would block the other connections of the event loop.
-        (true, _) => Box::pin(run_on_worker(workers, answer)),
+        (true, _) => {
+            let failed =
+                || plain::refusal(http::StatusCode::INTERNAL_SERVER_ERROR, "500 Internal Server Error");
+            Box::pin(
+                async move { run_on(&workers, answer).await.unwrap_or_else(|| failed().map(Answer::Any)) },
+            )
+        }
         // Calls may take arbitrarily long and are cancelled when the client disconnects.
         (false, true) => Box::pin(answer),
         (false, false) => Box::pin(pending_response.until(answer)),
@@ -407,18 +371,4 @@ fn without_body(answer: http::Response<Body>) -> http::Response<Answer> {
 fn has_grpc_type(request: &http::Request<Incoming>) -> bool {
     let kind = request.headers().get(http::header::CONTENT_TYPE);
     kind.is_some_and(|kind| kind.as_bytes().windows(16).any(|part| part == b"application/grpc"))
-}
-
-/// Creates a response on a worker. It is cancelled when the client disconnects.
-async fn run_on_worker(
-    workers: Handle,
-    answer: impl Future<Output = http::Response<Answer>> + Send + 'static,
-) -> http::Response<Answer> {
-    let mut task = JoinSet::new();
-    task.spawn_on(answer, &workers);
-    match task.join_next().await {
-        Some(Ok(answer)) => answer,
-        _ => plain::refusal(http::StatusCode::INTERNAL_SERVER_ERROR, "500 Internal Server Error")
-            .map(Answer::Any),
-    }
 }

@@ -8,7 +8,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::calls::admission::Call;
@@ -72,4 +75,30 @@ pub(crate) fn response<M>(response: Encoded<M>) -> Encoded<()> {
 /// Hides the type of a stream's responses.
 pub(crate) fn responses<M: 'static>(responses: Outbound<M>) -> Outbound<()> {
     Box::pin(responses.map(|answer| answer.map(response)))
+}
+
+/// Takes the responses of a stream from the task that [produces](produced) them.
+pub(crate) type Responder<M> = mpsc::Sender<Result<Encoded<M>, Status>>;
+
+/// Returns the responses of a task on `runtime`, which may be `ahead` of its client by that many. The task ends with the stream.
+pub(crate) fn produced<M: 'static, F>(
+    runtime: &Handle,
+    ahead: usize,
+    task: impl FnOnce(Responder<M>) -> F,
+) -> Outbound<M>
+where
+    F: Future<Output = Result<(), RpcError>> + Send + 'static,
+{
+    let (responder, responses) = mpsc::channel(ahead);
+    let task = task(responder.clone());
+    runtime.spawn(async move {
+        tokio::select! {
+            () = responder.closed() => {}
+            ended = task => if let Err(refusal) = ended {
+                // Fails if the client no longer listens.
+                let _ = responder.send(Err(refusal.into())).await;
+            },
+        }
+    });
+    Box::pin(ReceiverStream::new(responses))
 }

@@ -9,8 +9,10 @@ use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
+use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 /// The event loops, and the workers for long computations.
 #[derive(Debug)]
@@ -56,6 +58,16 @@ struct EventLoop {
 pub(crate) struct Slot {
     pub(crate) runtime: Handle,
     _connection: Arc<()>,
+}
+
+impl Slot {
+    /// Runs a connection on the event loop, and then frees the slot.
+    pub(crate) fn run(
+        self,
+        connection: impl Future<Output = ()> + Send + 'static,
+    ) -> impl Future<Output = ()> {
+        run_on(&self.runtime, connection).map(move |_| drop(self))
+    }
 }
 
 impl EventLoops {
@@ -109,6 +121,16 @@ impl EventLoops {
     pub(crate) fn readers(&self) -> &Handle {
         self.readers.as_ref().unwrap_or(&self.workers)
     }
+}
+
+/// Starts `task` on `runtime`. Dropping the returned future cancels it. The result is `None` if the runtime has ended.
+pub(crate) fn run_on<F>(runtime: &Handle, task: F) -> impl Future<Output = Option<F::Output>> + use<F>
+where
+    F: Future<Output: Send> + Send + 'static,
+{
+    let mut running = JoinSet::new();
+    running.spawn_on(task, runtime);
+    async move { running.join_next().await?.ok() }
 }
 
 impl EventLoop {

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use stanchion_tls::{Accepted, Acceptor};
 use tokio::runtime::{Builder, Runtime};
-use tokio::task::JoinSet;
 
 use crate::connection::accept::{Socket, move_to};
+use crate::connection::event_loops::run_on;
 
 /// Handle to the handshake threads. They end when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -61,12 +61,8 @@ impl Handshakes {
             tracing::debug!(%error, "a connection ended before its handshake");
             return None;
         }
-        let acceptor = self.acceptor.clone();
-        // Dropping the set cancels the handshake.
-        let mut task = JoinSet::new();
-        let address = remote.map(|remote| remote.ip());
-        task.spawn_on(Paced(Box::pin(async move { acceptor.accept(socket, address).await })), runtime);
-        match task.join_next().await?.ok()? {
+        let (acceptor, address) = (self.acceptor.clone(), remote.map(|remote| remote.ip()));
+        match run_on(runtime, Paced(Box::pin(async move { acceptor.accept(socket, address).await }))).await? {
             Ok(accepted) => Some(accepted),
             Err(rejected) => {
                 rejected.log("rejected connection on client endpoint", remote);

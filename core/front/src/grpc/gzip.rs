@@ -7,10 +7,10 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use stanchion_member::Encoded;
 use stanchion_member::refusal::{RpcError, STOPPED};
-use tokio::task::JoinSet;
 use tonic::Status;
 
 use crate::Front;
+use crate::connection::event_loops::run_on;
 use crate::connection::transfers::COUNTED;
 use crate::flows::{Requester, Resource};
 use crate::grpc::prefixed::Prefixed;
@@ -30,7 +30,7 @@ pub(super) async fn compress(
         bytes => bytes.saturating_mul(GZIP_WORK),
     };
     // A task returns the processor even if the connection no longer polls the stream.
-    let (readers, mut task) = (front.event_loops.readers().clone(), JoinSet::new());
+    let readers = front.event_loops.readers().clone();
     let packing = async move {
         let _processor = front.flows.take_processor(Resource::Reads, &requester, work).await;
         if front.flows.transfers.is_used_up() {
@@ -38,8 +38,7 @@ pub(super) async fn compress(
         }
         Ok(Prefixed::compressed(front.until_sent(&requester, pack(&message)?)))
     };
-    task.spawn_on(packing, &readers);
-    task.join_next().await.and_then(Result::ok).ok_or(STOPPED)?
+    run_on(&readers, packing).await.ok_or(STOPPED)?
 }
 
 fn pack(message: &Encoded<()>) -> Result<Encoded<()>, RpcError> {

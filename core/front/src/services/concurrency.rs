@@ -22,16 +22,16 @@ use stanchion_api::keys::prefix_end;
 use stanchion_api::mvccpb::{Event, KeyValue, event::EventType};
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::calls::admission::Call;
 use crate::calls::check::name_prefix;
 use crate::calls::forward::tunnel::{RANGE, TXN};
 use crate::calls::forward::watches::Relay;
 use crate::calls::permissions::Need;
+use crate::calls::request::{Responder, produced};
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
@@ -134,22 +134,12 @@ pub(crate) async fn observe(
     call: Call,
     request: Raw<el::LeaderRequest>,
 ) -> Result<Outbound<el::LeaderResponse>, RpcError> {
-    let (news, out) = mpsc::channel(1);
-    tokio::spawn(async move {
-        let steps = Steps { front: &front, call: &call };
-        let name = name_prefix(&request.message.name);
-        tokio::select! {
-            () = news.closed() => {}
-            ended = steps.observe(&name, &news) => if let Err(refusal) = ended {
-                // Fails if the client no longer listens.
-                let _ = news.send(Err(refusal.into())).await;
-            },
-        }
-    });
-    Ok(Box::pin(ReceiverStream::new(out)))
+    Ok(produced(&Handle::current(), 1, |news| async move {
+        Steps { front: &front, call: &call }.observe(&name_prefix(&request.message.name), &news).await
+    }))
 }
 
-type News = mpsc::Sender<Result<Encoded<el::LeaderResponse>, Status>>;
+type News = Responder<el::LeaderResponse>;
 
 /// A key in the queue of a lock or an election. The key with the lowest create revision is the owner.
 struct Place {

@@ -8,15 +8,13 @@ use prost::Message;
 use stanchion_api::etcdserverpb::request_op::Request as Op;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::check;
 use crate::calls::forward::tunnel::{RANGE, TXN};
+use crate::calls::request::{Responder, produced};
+use crate::connection::event_loops::run_on;
 use crate::flows::LARGE;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
@@ -101,31 +99,24 @@ pub(crate) async fn range_stream(
     request: Raw<pb::RangeRequest>,
 ) -> Result<Outbound<pb::RangeStreamResponse>, RpcError> {
     check::range_stream(&request.message)?;
-    let (chunks, mut out) = mpsc::channel(CHUNKS_AHEAD);
-    front.event_loops.readers().clone().spawn(async move {
-        if let Err(refusal) = send_chunks(&front, &call, request.message, &chunks).await {
-            // Fails if the client no longer listens.
-            let _ = chunks.send(Err(refusal.into())).await;
-        }
-    });
+    let readers = front.event_loops.readers().clone();
+    let mut chunks =
+        produced(&readers, CHUNKS_AHEAD, |chunks| send_chunks(front, call, request.message, chunks));
     // As in etcd, the headers follow the first read. Those in a tunnel must not name an earlier revision.
-    let first = out.recv().await;
-    Ok(Box::pin(tokio_stream::iter(first).chain(ReceiverStream::new(out))))
+    Ok(Box::pin(tokio_stream::iter(chunks.next().await).chain(chunks)))
 }
 
-type Chunks = mpsc::Sender<Result<Encoded<pb::RangeStreamResponse>, Status>>;
-
 async fn send_chunks(
-    front: &Arc<Front>,
-    call: &Call,
+    front: Arc<Front>,
+    call: Call,
     mut request: pb::RangeRequest,
-    chunks: &Chunks,
+    chunks: Responder<pb::RangeStreamResponse>,
 ) -> Result<(), RpcError> {
     use pb::range_request::{SortOrder, SortTarget};
     if request.sort_target() != SortTarget::Key {
         // Sorting needs the complete result, which is then sent as one message.
-        let answer = front.read(call, request).await?.decode()?;
-        let message = stream_response(front, call, answer);
+        let answer = front.read(&call, request).await?.decode()?;
+        let message = stream_response(&front, &call, answer);
         // Fails if the client has disconnected.
         let _ = chunks.send(Ok(message)).await;
         return Ok(());
@@ -136,7 +127,7 @@ async fn send_chunks(
     let mut pinned: Option<(pb::ResponseHeader, i64)> = None;
     loop {
         request.limit = if request.count_only { 0 } else { left.map_or(size, |left| left.min(size)) };
-        let mut chunk = front.read(call, request.clone()).await?.decode()?;
+        let mut chunk = front.read(&call, request.clone()).await?.decode()?;
         let (header, count) = *pinned.get_or_insert((chunk.header.unwrap_or_default(), chunk.count));
         left = left.map(|left| left - chunk.kvs.len() as i64);
         let last = !chunk.more || left == Some(0);
@@ -145,7 +136,7 @@ async fn send_chunks(
         chunk.header = last.then_some(header);
         chunk.count = if last { count } else { 0 };
         chunk.more = last && chunk.more;
-        let message = stream_response(front, call, chunk);
+        let message = stream_response(&front, &call, chunk);
         if chunks.send(Ok(message)).await.is_err() || last {
             return Ok(());
         }
@@ -284,15 +275,14 @@ impl Front {
         work: usize,
         read: impl FnOnce(&dyn Reader, Caller) -> Answer<Encoded<M>> + Send + 'static,
     ) -> Result<Encoded<M>, RpcError> {
-        let (front, call, mut task) = (self.clone(), call.clone(), JoinSet::new());
+        let (front, call) = (self.clone(), call.clone());
         let reading = async move {
             let store = front.backend.reader()?;
             let read =
                 async { Ok(front.until_sent(&call.requester, read(store, call.caller.clone()).await?)) };
             front.read_in_turn(&call.requester, bytes, work, read).await
         };
-        task.spawn_on(reading, self.event_loops.readers());
-        task.join_next().await.and_then(Result::ok).unwrap_or(Err(STOPPED))
+        run_on(self.event_loops.readers(), reading).await.unwrap_or(Err(STOPPED))
     }
 
     /// Proposes the original bytes of a client's request, unless it writes reserved keys. Returns the response as type `M`.

@@ -9,12 +9,11 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use sha2::{Digest, Sha256};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
-use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::SendTimeoutError;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use crate::calls::admission::Call;
+use crate::calls::request::{Responder, produced};
 use crate::{Front, Outbound, Raw};
 use stanchion_member::condition::Damage;
 use stanchion_member::flows::{FlowReport, FlowsRequest, FlowsResponse};
@@ -145,18 +144,12 @@ pub(crate) async fn snapshot(
         front.backend.reader()?.read_barrier().await?;
     }
     let image = front.backend.reader()?.image().await?;
-    let (chunks, out) = mpsc::channel(CHUNKS_AHEAD);
     // A worker runs it, because computing the checksum takes CPU time.
-    front.event_loops.workers().spawn(async move {
-        if let Err(refusal) = send_image(image, &chunks, SNAPSHOT_STALL).await {
-            // Fails if the client no longer listens.
-            let _ = chunks.send(Err(refusal.into())).await;
-        }
-    });
-    Ok(Box::pin(ReceiverStream::new(out)))
+    let send = |chunks| async move { send_image(image, &chunks, SNAPSHOT_STALL).await };
+    Ok(produced(front.event_loops.workers(), CHUNKS_AHEAD, send))
 }
 
-type Chunks = mpsc::Sender<Result<Encoded<pb::SnapshotResponse>, Status>>;
+type Chunks = Responder<pb::SnapshotResponse>;
 
 async fn send_image(mut image: Image, chunks: &Chunks, stall: Duration) -> Result<(), RpcError> {
     let mut digest = Sha256::new();
@@ -224,6 +217,8 @@ fn wrong_size(size: u64) -> RpcError {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc;
+
     use super::*;
 
     #[tokio::test]
