@@ -24,7 +24,7 @@ use crate::gateway::{self, Json};
 use crate::grpc::GrpcRequest;
 use crate::grpc::head::Head;
 use crate::grpc::message::{Answer, refused};
-use crate::grpc::messages::failed;
+use crate::grpc::status::failed;
 use crate::services::grpc_health::{HealthListRequest, HealthListResponse};
 use crate::services::{auth, cluster, concurrency, downgrade, grpc_health, kv, lease, maintenance, watch};
 use crate::{Front, HttpRequest, HttpResponse, Inbound, Outbound, Raw, grpc};

@@ -68,6 +68,15 @@ impl Awaited {
     fn closes_grpc(&self) -> bool {
         !matches!(self, Awaited::Data(_))
     }
+
+    /// Returns the reason for a refusal. A process that only starts gives `usual`.
+    fn reason_or(&self, usual: &str) -> String {
+        match self {
+            Awaited::Vote | Awaited::Start(_) => usual.to_owned(),
+            Awaited::Repair(_) => DAMAGED.to_string(),
+            Awaited::Data(obstacle) => obstacle.reason(),
+        }
+    }
 }
 
 /// Serves probes and metrics on `listener`. Dropping the future closes the connections.
@@ -178,22 +187,11 @@ fn answer<B>(request: &http::Request<B>, metrics: &Metrics, awaited: &Awaited) -
             text(StatusCode::OK, PLAIN, r#"{"health":"true","reason":""}"#)
         }
         "/health" => {
-            let reason = match awaited {
-                Awaited::Vote | Awaited::Start(_) => "NO VOTER".to_owned(),
-                Awaited::Repair(_) => DAMAGED.to_string(),
-                Awaited::Data(obstacle) => obstacle.reason(),
-            };
-            let health = json!({ "health": "false", "reason": reason });
+            let health = json!({ "health": "false", "reason": awaited.reason_or("NO VOTER") });
             refusal(StatusCode::SERVICE_UNAVAILABLE, format!("{health}\n"))
         }
         _ => {
-            let reason = match awaited {
-                Awaited::Vote | Awaited::Start(_) => {
-                    "this process serves no clients yet; see 'stanchion ctl status'".to_owned()
-                }
-                Awaited::Repair(_) => DAMAGED.to_string(),
-                Awaited::Data(obstacle) => obstacle.reason(),
-            };
+            let reason = awaited.reason_or("this process serves no clients yet; see 'stanchion ctl status'");
             refusal(StatusCode::SERVICE_UNAVAILABLE, reason + "\n")
         }
     }

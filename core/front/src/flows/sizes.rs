@@ -91,17 +91,8 @@ impl Size {
         let range_end = prefix_end(self.prefix.as_bytes());
         let (bytes, revision) = measure(store, key.clone(), range_end.clone()).await?;
         let (mut control, deliveries) = store.watch_stream(usize::MAX);
-        let watcher = NewWatcher {
-            id: 0,
-            key,
-            range_end,
-            start_revision: revision + 1,
-            no_put: false,
-            no_delete: false,
-            prev_kv: true,
-            progress_notify: false,
-            fragment: false,
-        };
+        let watcher =
+            NewWatcher { key, range_end, start_revision: revision + 1, prev_kv: true, ..Default::default() };
         control.create(watcher).map_err(RpcError::unknown)?;
         let mut watch = self.watch.lock().await;
         self.bytes.store(bytes, Ordering::Relaxed);

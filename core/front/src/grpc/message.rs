@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use http::{HeaderValue, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::StreamBody;
 use tokio_stream::StreamExt as _;
@@ -14,20 +14,19 @@ use tonic::body::Body;
 
 use crate::Front;
 use crate::flows::Requester;
-use crate::grpc::messages::{Messages, failed};
+use crate::grpc::messages::Messages;
 use crate::grpc::prefixed::{Prefixed, prefix};
-use crate::grpc::status;
+use crate::grpc::status::{self, failed, succeeded};
 use stanchion_member::Deferred;
 
-const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 /// Maximum size of the data that the HTTP/2 library gets at once, in bytes. It gives a stream the connection's window for
 /// all of its data, so that a lease renewal would wait for a large part of each list on the connection.
 const TURN_BYTES: usize = 32 << 10;
 
-/// Creates a response with one message.
-pub(crate) fn answer(message: Prefixed) -> Response<Answer> {
-    let mut response = Response::new(Answer::Message(Some(message)));
-    *response.headers_mut() = grpc_headers();
+/// Creates a gRPC response.
+pub(crate) fn response(body: Answer) -> Response<Answer> {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
 
@@ -49,31 +48,14 @@ pub(crate) fn answer_in_pieces(
     let frames =
         pieces.map(|piece| piece.map_or_else(|error| Frame::trailers(failed(&error.into())), Frame::data));
     let frames = frames.chain(tokio_stream::once(Frame::trailers(succeeded()))).map(Ok::<_, Status>);
-    let mut response = Response::new(Answer::Any(Body::new(StreamBody::new(frames))));
-    *response.headers_mut() = grpc_headers();
-    response
-}
-
-/// Headers of every response with messages.
-pub(crate) fn grpc_headers() -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(1);
-    headers.insert(http::header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    headers
+    response(Answer::Any(Body::new(StreamBody::new(frames))))
 }
 
 /// Creates a response that consists of headers only.
 pub(crate) fn refused(status: &Status) -> Response<Answer> {
-    let mut response = Response::new(Answer::Ended);
-    *response.headers_mut() = grpc_headers();
+    let mut response = response(Answer::Ended);
     status::add(response.headers_mut(), status);
     response
-}
-
-/// Trailers of a successful call.
-pub(crate) fn succeeded() -> HeaderMap {
-    let mut trailers = HeaderMap::with_capacity(1);
-    trailers.insert(GRPC_STATUS, HeaderValue::from_static("0"));
-    trailers
 }
 
 /// Body of a response.
@@ -183,7 +165,7 @@ mod tests {
         let message: Bytes = (0..3 * TURN_BYTES + 1).map(|at| (at % 251) as u8).collect();
         let parts = vec![message.slice(7..TURN_BYTES + 9), message.slice(TURN_BYTES + 9..)];
         let mut body =
-            answer(Prefixed::message(Encoded::<()>::from_parts(message.slice(..7), parts))).into_body();
+            Answer::Message(Some(Prefixed::message(Encoded::<()>::from_parts(message.slice(..7), parts))));
         let mut sent = Vec::new();
         while let Ok(data) = body.frame().await.unwrap().unwrap().into_data() {
             assert!(data.remaining() <= PREFIX_LEN + TURN_BYTES);
@@ -194,7 +176,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_has_a_message_and_trailers() {
-        let mut body = answer(Prefixed::message(Encoded::<()>::from_bytes("abc".into()))).into_body();
+        let mut body = Answer::Message(Some(Prefixed::message(Encoded::<()>::from_bytes("abc".into()))));
         let mut data = body.frame().await.unwrap().unwrap().into_data().ok().unwrap();
         let mut slices = [IoSlice::new(&[]); 4];
         assert_eq!(data.chunks_vectored(&mut slices), 2);

@@ -4,13 +4,12 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf as _, BufMut as _, BytesMut};
 use futures_util::stream::BoxStream;
-use http::{HeaderMap, Response};
+use http::HeaderMap;
 use http_body::Frame;
 use tonic::Status;
 
-use crate::grpc::message::{Answer, grpc_headers, succeeded};
 use crate::grpc::prefixed::Prefixed;
-use crate::grpc::status;
+use crate::grpc::status::{failed, succeeded};
 
 /// Size from which messages are sent without copying, in bytes.
 const UNCOPIED_BYTES: usize = 4 * 1024;
@@ -28,15 +27,11 @@ pub(crate) struct Messages {
     trailers: Option<HeaderMap>,
 }
 
-/// Creates a response with a stream of messages.
-pub(crate) fn answer(messages: BoxStream<'static, Result<Prefixed, Status>>) -> Response<Answer> {
-    let messages = Messages { messages, next_long: None, trailers: None };
-    let mut response = Response::new(Answer::Messages(messages));
-    *response.headers_mut() = grpc_headers();
-    response
-}
-
 impl Messages {
+    pub(crate) fn new(messages: BoxStream<'static, Result<Prefixed, Status>>) -> Messages {
+        Messages { messages, next_long: None, trailers: None }
+    }
+
     /// Returns the next data frame, or the trailers at the end.
     pub(crate) fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Frame<Prefixed>> {
         if let Some(next_long) = self.next_long.take() {
@@ -99,12 +94,6 @@ impl ShortMessages {
     }
 }
 
-pub(crate) fn failed(status: &Status) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
-    status::add(&mut trailers, status);
-    trailers
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -113,6 +102,7 @@ mod tests {
     use tokio_stream::{Stream, StreamExt as _};
 
     use super::*;
+    use crate::grpc::message::Answer;
     use crate::grpc::prefixed::prefix;
     use stanchion_member::Encoded;
 
@@ -121,7 +111,7 @@ mod tests {
     fn body(messages: impl Stream<Item = Item> + Send + 'static) -> Answer {
         let messages =
             Box::pin(messages.map(|message| message.map(Encoded::<()>::from_bytes).map(Prefixed::message)));
-        Answer::Messages(Messages { messages, next_long: None, trailers: None })
+        Answer::Messages(Messages::new(messages))
     }
 
     /// Returns the lengths of all data frames, their content and the trailers.

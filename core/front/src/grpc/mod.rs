@@ -27,7 +27,8 @@ use crate::calls::upload::Upload;
 use crate::connection::accept::ClientInfo;
 use crate::flows::{LARGE, Requester};
 use crate::grpc::head::Head;
-use crate::grpc::message::Answer;
+use crate::grpc::message::{Answer, answer_in_pieces, response};
+use crate::grpc::messages::Messages;
 use crate::grpc::prefixed::Prefixed;
 use crate::{Front, HttpRequest, Inbound, Outbound, Raw, calls};
 use stanchion_member::Encoded;
@@ -72,14 +73,15 @@ pub(crate) async fn unary(
             return Err(DEADLINE.into());
         }
         let answer = calls::unary(front.clone(), route, call_info, left, request).await?;
-        Ok(match answer.into_deferred() {
+        let message = match answer.into_deferred() {
             // The prefix needs the length, so a message in pieces cannot be compressed.
-            Ok(deferred) => message::answer_in_pieces(&front, requester(), *deferred),
+            Ok(deferred) => return Ok(answer_in_pieces(&front, requester(), *deferred)),
             Err(whole) if head.compresses() => {
-                message::answer(Box::pin(gzip::compress(front.clone(), requester(), whole)).await?)
+                Box::pin(gzip::compress(front.clone(), requester(), whole)).await?
             }
-            Err(whole) => message::answer(Prefixed::message(whole)),
-        })
+            Err(whole) => Prefixed::message(whole),
+        };
+        Ok(response(Answer::Message(Some(message))))
     };
     head.respond(&headers, answer.await)
 }
@@ -143,12 +145,13 @@ fn streamed(front: Arc<Front>, requester: Requester, head: Head, answers: Outbou
         true => answers.and_then(move |it| gzip::compress(front.clone(), requester.clone(), it)).boxed(),
         false => answers.map_ok(Prefixed::message).boxed(),
     };
-    let Some(deadline) = head.deadline else { return messages::answer(messages) };
-    let mut timer = Box::pin(sleep_until(deadline));
-    messages::answer(Box::pin(stream::poll_fn(move |context| match timer.as_mut().poll(context) {
-        Poll::Ready(()) => Poll::Ready(Some(Err(DEADLINE.into()))),
-        Poll::Pending => messages.poll_next_unpin(context),
-    })))
+    if let Some(mut timer) = head.deadline.map(|deadline| Box::pin(sleep_until(deadline))) {
+        messages = Box::pin(stream::poll_fn(move |context| match timer.as_mut().poll(context) {
+            Poll::Ready(()) => Poll::Ready(Some(Err(DEADLINE.into()))),
+            Poll::Pending => messages.poll_next_unpin(context),
+        }));
+    }
+    response(Answer::Messages(Messages::new(messages)))
 }
 
 /// Decodes the message of a request.

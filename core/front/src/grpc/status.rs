@@ -1,4 +1,4 @@
-//! HTTP headers of a gRPC status.
+//! HTTP headers and trailers of a gRPC status.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
@@ -18,6 +18,18 @@ pub(crate) fn add(headers: &mut HeaderMap, status: &Status) {
     {
         headers.insert(GRPC_MESSAGE, message);
     }
+}
+
+/// Trailers of a successful call.
+pub(crate) fn succeeded() -> HeaderMap {
+    HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from_static("0"))])
+}
+
+/// Trailers of a failed call.
+pub(crate) fn failed(status: &Status) -> HeaderMap {
+    let mut trailers = HeaderMap::new();
+    add(&mut trailers, status);
+    trailers
 }
 
 #[cfg(test)]

@@ -492,7 +492,6 @@ impl Session {
     /// Ends a watcher. `compact_revision` is 0 if the client has asked for that.
     fn cancel(&mut self, id: i64, compact_revision: i64, context: &mut Context<'_>) {
         self.confirm(id);
-        self.ranges.remove(&id);
         if !self.control.cancel(id) {
             return;
         }
@@ -513,15 +512,7 @@ impl Session {
                 Poll::Pending => break self.cancelled.push(id),
             }
         }
-        self.replaying.remove(&id);
-        let header = Some(self.front.shown_header());
-        self.send(pb::WatchResponse {
-            header,
-            watch_id: id,
-            canceled: true,
-            compact_revision,
-            ..Default::default()
-        });
+        self.send_end(id, self.front.shown_header(), compact_revision);
     }
 
     fn deliver(&mut self, delivery: WatchDelivery) {
@@ -557,18 +548,23 @@ impl Session {
             }
             WatchDelivery::Compacted { id, compact_revision } => {
                 self.confirm(id);
-                self.replaying.remove(&id);
-                self.ranges.remove(&id);
-                let header = Some(self.front.backend.header(0));
-                self.send(pb::WatchResponse {
-                    header,
-                    watch_id: id,
-                    canceled: true,
-                    compact_revision,
-                    ..Default::default()
-                });
+                self.send_end(id, self.front.backend.header(0), compact_revision);
             }
         }
+    }
+
+    /// Sends the last response of a watcher.
+    fn send_end(&mut self, watch_id: i64, header: pb::ResponseHeader, compact_revision: i64) {
+        self.replaying.remove(&watch_id);
+        self.ranges.remove(&watch_id);
+        let header = Some(header);
+        self.send(pb::WatchResponse {
+            header,
+            watch_id,
+            canceled: true,
+            compact_revision,
+            ..Default::default()
+        });
     }
 
     fn send_progress(&mut self, watch_id: i64, revision: i64) {
