@@ -15,7 +15,6 @@ use tonic::Code;
 use crate::calls::admission::Call;
 use crate::calls::request::{Responder, produced};
 use crate::{Front, Outbound, Raw};
-use stanchion_member::condition::Damage;
 use stanchion_member::flows::{FlowReport, FlowsRequest, FlowsResponse};
 use stanchion_member::refusal::{self, RpcError};
 use stanchion_member::{Encoded, Image};
@@ -70,27 +69,12 @@ pub(crate) async fn status(
     Ok(status.followed_by(FlowsResponse { report: Some(report) }.encode_to_vec().into()))
 }
 
-/// Lets a slow member apply the writes and compactions that its substitute has acknowledged.
-async fn catch_up(front: &Front) -> Result<(), RpcError> {
-    if front.forwarding.policy().is_only_slow() && may_lag(front) {
-        front.backend.reader()?.read_barrier().await?;
-    }
-    Ok(())
-}
-
-/// Whether the member may be far behind the writes that it has forwarded. The database of a damaged one stays available as it is.
-fn may_lag(front: &Front) -> bool {
-    let condition = front.backend.condition();
-    condition.diversion.is_some_and(|it| it.substitute.is_some())
-        && !matches!(condition.damage, Some(Damage::Rows | Damage::Stalled))
-}
-
 pub(crate) async fn defragment(
     front: Arc<Front>,
     _: Call,
     _: Raw<pb::DefragmentRequest>,
 ) -> Result<Encoded<pb::DefragmentResponse>, RpcError> {
-    catch_up(&front).await?;
+    front.catch_up_if_slow().await?;
     // Runs in its own task, so that the health status is restored even if the caller disconnects.
     let defragmenting = tokio::spawn(async move {
         let defragmented = front.backend.member()?.defragment();
@@ -117,7 +101,7 @@ pub(crate) async fn hash_kv(
     _: Call,
     request: Raw<pb::HashKvRequest>,
 ) -> Result<Encoded<pb::HashKvResponse>, RpcError> {
-    catch_up(&front).await?;
+    front.catch_up_if_slow().await?;
     let mut hashed = front.backend.reader()?.hash_kv(request.message.revision).await?;
     hashed.header = Some(front.header());
     Ok(hashed.into())
@@ -139,10 +123,7 @@ pub(crate) async fn snapshot(
     _: Call,
     _: Raw<pb::SnapshotRequest>,
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
-    // The substitute may have acknowledged writes of this member's clients that it has not applied yet.
-    if may_lag(&front) {
-        front.backend.reader()?.read_barrier().await?;
-    }
+    front.catch_up().await?;
     let image = front.backend.reader()?.image().await?;
     // A worker runs it, because computing the checksum takes CPU time.
     let send = |chunks| async move { send_image(image, &chunks, SNAPSHOT_STALL).await };

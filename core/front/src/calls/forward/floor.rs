@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use http::{HeaderMap, HeaderName};
 use stanchion_api::etcdserverpb::ResponseHeader;
+use stanchion_member::condition::Damage;
 use stanchion_member::refusal::RpcError;
 
 use crate::Front;
@@ -41,6 +42,20 @@ impl Front {
     pub(crate) fn is_below_floor(&self) -> bool {
         let floor = self.forwarding.floor.0.load(Relaxed);
         floor > 0 && floor > self.backend.standing().revision
+    }
+
+    /// Waits until the member has applied the writes and compactions that its substitute has acknowledged. The database of a
+    /// damaged one stays available as it is.
+    pub(crate) async fn catch_up(&self) -> Result<(), RpcError> {
+        let condition = self.backend.condition();
+        let may_lag = condition.diversion.is_some_and(|it| it.substitute.is_some())
+            && !matches!(condition.damage, Some(Damage::Rows | Damage::Stalled));
+        if may_lag { self.backend.reader()?.read_barrier().await } else { Ok(()) }
+    }
+
+    /// The same for a call that a blocked member must answer too.
+    pub(crate) async fn catch_up_if_slow(&self) -> Result<(), RpcError> {
+        if self.forwarding.policy().is_only_slow() { self.catch_up().await } else { Ok(()) }
     }
 
     pub(super) async fn reach_floor(&self) -> Result<(), RpcError> {

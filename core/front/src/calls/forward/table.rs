@@ -128,7 +128,7 @@ impl Policy {
     }
 
     /// Whether the member is sick, but could still answer each call itself.
-    pub(crate) fn is_only_slow(self) -> bool {
+    pub(super) fn is_only_slow(self) -> bool {
         self.state == State::Sick && !self.is_unready && !self.is_blocked
     }
 }
