@@ -28,7 +28,7 @@ impl Front {
         route: Route,
         kind: &'static str,
         request: &(dyn Any + Sync),
-        line: &mut Option<(AuditLog, Pending)>,
+        line: &mut Option<Pending>,
     ) -> Result<Call, RpcError> {
         let Some(audit) = self.audit.as_ref().filter(|audit| audit.records(effect(route, request))) else {
             return self.admit(call_info, route, kind, request).await;
@@ -52,15 +52,14 @@ impl Front {
         facts: Facts,
         caller: &Caller,
         origin: &Origin,
-    ) -> Result<Option<(AuditLog, Pending)>, RpcError> {
+    ) -> Result<Option<Pending>, RpcError> {
         let facts = self.with_client(facts, caller, origin);
-        let pending = audit.begin(&facts, self.limits.request_timeout).await.map_err(|_| AUDIT_LOG_FULL)?;
-        Ok(pending.map(|pending| (audit.clone(), pending)))
+        audit.begin(&facts, self.limits.request_timeout).await.map_err(|_| AUDIT_LOG_FULL)
     }
 
     /// Completes an audit record. `revision` is that of the response, or 0 for the store's current one.
-    pub(crate) fn end_line(&self, line: Option<(AuditLog, Pending)>, code: Code, revision: i64) {
-        if let Some((audit, line)) = line {
+    pub(crate) fn end_line(&self, line: Option<Pending>, code: Code, revision: i64) {
+        if let (Some(line), Some(audit)) = (line, &self.audit) {
             let revision = if revision == 0 { self.backend.standing().revision } else { revision };
             audit.end(line, code as i32, revision);
         }
@@ -72,13 +71,10 @@ impl Front {
         caller: &Caller,
         origin: &Origin,
         request: &pb::WatchCreateRequest,
-    ) -> Result<Option<(AuditLog, Pending)>, RpcError> {
-        let Some(audit) = self.audit_of(Effect::Nothing) else {
-            return Ok(None);
-        };
+    ) -> Result<Option<Pending>, RpcError> {
+        let Some(audit) = self.audit_of(Effect::Nothing) else { return Ok(None) };
         let facts = self.with_client(facts("/etcdserverpb.Watch/Watch", request), caller, origin);
-        let pending = audit.try_begin(&facts).map_err(|_| AUDIT_LOG_FULL)?;
-        Ok(pending.map(|pending| (audit.clone(), pending)))
+        audit.try_begin(&facts).map_err(|_| AUDIT_LOG_FULL)
     }
 
     /// Adds the user and the address of the client.

@@ -45,7 +45,7 @@ use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
-use stanchion_observe::audit::{AuditLog, Effect, Pending};
+use stanchion_observe::audit::{Effect, Pending};
 use stanchion_observe::metrics::Method;
 
 /// A call in progress. Dropping it updates the metrics and ends the audit record and the spans. A call that is dropped
@@ -64,7 +64,7 @@ struct Counted {
     /// Whether it lacked a permission. Locks and elections report this to the client with the code `Unknown`.
     is_denied: bool,
     /// Its audit record.
-    line: Option<(AuditLog, Pending)>,
+    line: Option<Pending>,
     /// Revision in the response header, or 0 if there is none.
     revision: i64,
     /// `None` unless the call is sampled.

@@ -16,7 +16,7 @@ use stanchion_api::{etcdserverpb as pb, quota};
 use stanchion_member::flows::Usage;
 use stanchion_member::refusal::RpcError;
 use stanchion_member::{Caller, Identity};
-use stanchion_observe::audit::{AuditLog, Effect, Facts, Pending};
+use stanchion_observe::audit::{Effect, Facts, Pending};
 use tonic::Code;
 use tonic::body::Body;
 
@@ -134,7 +134,7 @@ impl Entrance {
 pub struct Pass {
     entrance: Entrance,
     caller: Caller,
-    line: Option<(AuditLog, Pending)>,
+    line: Option<Pending>,
     code: Code,
     /// Revision of its write, or 0.
     revision: i64,

@@ -361,9 +361,7 @@ impl Session {
         match self.front.begin_watcher(&self.caller, &self.requester.origin, &create) {
             Ok(line) => {
                 let code = self.create_unrecorded(create);
-                if let Some((audit, line)) = line {
-                    audit.end(line, code as i32, self.front.backend.standing().revision);
-                }
+                self.front.end_line(line, code, 0);
             }
             Err(refusal) => _ = self.refuse(Code::Unavailable, refusal.go_text()),
         }
