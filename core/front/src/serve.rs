@@ -226,7 +226,7 @@ async fn dispatch(mut admitted: Admitted, socket: Arrival, security: &Security) 
         let stream = socket.move_to(&slot.runtime)?;
         slot.run(connection(admitted, stream, is_http2, client_info)).await;
     } else {
-        let stream = socket.on_current(admitted.front.event_loops.workers())?;
+        let stream = socket.move_to(admitted.front.event_loops.workers())?;
         connection(admitted, stream, is_http2, client_info).await;
     }
     Ok(())

@@ -134,7 +134,7 @@ async fn converse(
     else {
         return Ok(());
     };
-    let (mut input, output) = split(client.connection.on_current(&Handle::current())?);
+    let (mut input, output) = split(client.connection.move_to(&Handle::current())?);
     let opening = match awaited {
         // Probes and `ctl` ask at once. A gRPC library waits for the server's settings, and uses its other endpoints meanwhile.
         Awaited::Repair(_) if client.is_http2 => {

@@ -158,15 +158,6 @@ impl Connection {
             Connection::Secure(mut stream) => move_to(stream.io_mut(), runtime).map(|()| stream as _),
         }
     }
-
-    /// Registers the connection with the event loop of `workers`, the current runtime. Only a TLS handshake
-    /// has moved it away.
-    pub(crate) fn on_current(self, workers: &Handle) -> io::Result<Box<dyn Stream>> {
-        match self {
-            Connection::Plain(socket) => Ok(Box::new(socket)),
-            secure @ Connection::Secure(_) => secure.move_to(workers),
-        }
-    }
 }
 
 /// Waits for the client's first bytes and for the TLS handshake. Returns `None` if the handshake fails.

@@ -37,10 +37,9 @@ pub(crate) struct Inspected<S> {
     authority: AuthorityMask,
     policy: Option<PingPolicy>,
     window: LinkWindow,
-    /// The part of a window update or a reset that is still to be sent.
-    update: Vec<u8>,
-    /// Set after too many pings: the part of the `GOAWAY` frame that is still to be sent. Nothing more is
-    /// read from the client.
+    /// The unsent part of the frames that this type has created.
+    own: Vec<u8>,
+    /// Set after too many pings: the `GOAWAY` frame, or nothing once that is queued. Nothing more is read from the client.
     goaway: Option<&'static [u8]>,
     /// Connection permit, released when the socket is closed. A websocket keeps the socket open after the end
     /// of its HTTP connection.
@@ -59,7 +58,7 @@ impl<S> Inspected<S> {
             authority: AuthorityMask::default(),
             policy: min.map(PingPolicy::new),
             window: LinkWindow::new(Instant::now()),
-            update: Vec::new(),
+            own: Vec::new(),
             goaway: None,
         }
     }
@@ -90,34 +89,23 @@ impl<S> Inspected<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Inspected<S> {
-    /// Sends a window update if one is due and may follow. The library flushes after its reads, so none is left behind.
-    fn send_update(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.goaway.is_none()
-            && self.outbound.is_between()
-            && let Some(increment) = self.window.update()
-        {
-            self.update.extend(UPDATE.into_iter().chain(increment.to_be_bytes()));
+    /// Sends a window update or the `GOAWAY` frame, if one is due and may follow. The library flushes after its reads, so none
+    /// is left behind.
+    fn send_own(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.outbound.is_between() {
+            if let Some(goaway) = &mut self.goaway {
+                self.own.extend(std::mem::take(goaway));
+            } else if let Some(increment) = self.window.update() {
+                self.own.extend(UPDATE.into_iter().chain(increment.to_be_bytes()));
+            }
         }
-        while !self.update.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.update))? {
+        while !self.own.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.own))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => _ = self.update.drain(..written),
+                written => _ = self.own.drain(..written),
             }
         }
         Poll::Ready(Ok(()))
-    }
-
-    /// Sends the `GOAWAY` frame at the next frame boundary. Nothing more is read from the client.
-    fn send_goaway(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.send_update(context))?;
-        while let Some(rest) = self.goaway.filter(|rest| !rest.is_empty() && self.outbound.is_between()) {
-            match Pin::new(&mut self.stream).poll_write(context, rest) {
-                Poll::Ready(Ok(written)) => self.goaway = Some(&rest[written..]),
-                Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-                Poll::Pending => return Poll::Pending,
-            }
-        }
-        Pin::new(&mut self.stream).poll_flush(context)
     }
 }
 
@@ -127,19 +115,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Inspected<S> {
         context: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.goaway.is_some() {
-            return self.send_goaway(context);
-        }
-        let before = buf.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(context, buf);
-        if let Poll::Ready(Ok(())) = &read {
+        if self.goaway.is_none() {
+            let before = buf.filled().len();
+            ready!(Pin::new(&mut self.stream).poll_read(context, buf))?;
             self.inspect(&mut buf.filled_mut()[before..]);
-            if self.goaway.is_some() {
-                buf.set_filled(before);
-                return self.send_goaway(context);
+            if self.goaway.is_none() {
+                return Poll::Ready(Ok(()));
             }
+            buf.set_filled(before);
         }
-        read
+        self.poll_flush(context)
     }
 }
 
@@ -152,13 +137,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
         if self.preface.is_none() {
             return Pin::new(&mut self.stream).poll_write(context, buf);
         }
-        ready!(self.send_update(context))?;
-        let Inspected { stream, outbound, policy, window, update, .. } = &mut *self;
+        ready!(self.send_own(context))?;
+        let Inspected { stream, outbound, policy, window, own, .. } = &mut *self;
         // A write ends before a frame that needs a change, so that the next one begins with all of it.
         let changed = outbound.find(buf, |frame| frame.starts_with(&UPDATE) || is_cancel(frame));
         let written = match (changed, buf.first_chunk::<CONTROL_LEN>()) {
             (Some(0), Some([reset @ .., _])) if is_cancel(buf) => {
-                update.extend(reset.iter().chain(&[INTERNAL_ERROR]));
+                own.extend(reset.iter().chain(&[INTERNAL_ERROR]));
                 CONTROL_LEN
             }
             (Some(0), Some(&[.., a, b, c, d])) => {
@@ -177,7 +162,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.send_update(context))?;
+        ready!(self.send_own(context))?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
