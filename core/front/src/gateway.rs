@@ -55,10 +55,7 @@ pub(crate) async fn unary(
     route: Route,
     json: &'static Json<Encoded<()>>,
 ) -> HttpResponse {
-    match answer(front, request, route, json).await {
-        Ok(body) => ok(body),
-        Err(status) => error(&status),
-    }
+    answer(front, request, route, json).await.map_or_else(|status| error(&status), ok)
 }
 
 async fn answer(
@@ -304,12 +301,12 @@ async fn stream(
 ) -> HttpResponse {
     let answers = match opened {
         Ok(answers) => answers,
-        Err(status) => return stream_error(&status),
+        Err(status) => return failed(&status, error_line(&status)),
     };
     // `fuse` makes it safe to poll the stream after its end, which may precede the first response.
     let mut answers = answers.fuse();
     let first = match answers.next().await {
-        Some(Err(status)) => return stream_error(&status),
+        Some(Err(status)) => return failed(&status, error_line(&status)),
         Some(Ok(first)) => Some(Ok(first)),
         None => None,
     };
@@ -363,10 +360,6 @@ fn ok(body: Body) -> HttpResponse {
 
 pub(crate) fn error(status: &Status) -> HttpResponse {
     failed(status, error_object(status).to_string().into())
-}
-
-fn stream_error(status: &Status) -> HttpResponse {
-    failed(status, error_line(status))
 }
 
 fn failed(status: &Status, body: Bytes) -> HttpResponse {

@@ -199,12 +199,11 @@ fn unknown(path: &str) -> Status {
 
 /// Serves a path under `/v3/` through the JSON gateway.
 pub(crate) async fn serve_json(front: Arc<Front>, mut request: HttpRequest) -> HttpResponse {
-    let posted = request.method() == http::Method::POST;
     let path = request.uri().path();
-    let Some(Method { route, handler, .. }) = by_json_path(path) else {
+    let Some(Method { route, handler, .. }) = METHODS.iter().find(|it| it.json_paths.contains(&path)) else {
         return gateway::error(&Status::not_found("Not Found"));
     };
-    if !posted {
+    if request.method() != http::Method::POST {
         return gateway::error(&Status::unimplemented("Method Not Allowed"));
     }
     if may_divert(&front, *route) {
@@ -235,11 +234,6 @@ pub(crate) async fn serve_json(front: Arc<Front>, mut request: HttpRequest) -> H
 /// Finds a method by its gRPC path.
 pub(crate) fn by_path(path: &str) -> Option<&'static Method> {
     METHODS.iter().find(|method| method.route.path == path)
-}
-
-/// Finds a method by its path in the JSON gateway.
-fn by_json_path(path: &str) -> Option<&'static Method> {
-    METHODS.iter().find(|method| method.json_paths.contains(&path))
 }
 
 /// Whether a service with this name exists, for the error message about an unknown method.

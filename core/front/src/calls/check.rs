@@ -48,11 +48,7 @@ pub(crate) fn put(request: &pb::PutRequest) -> Result<(), RpcError> {
     Ok(())
 }
 
-pub(crate) fn delete_range(request: &pb::DeleteRangeRequest) -> Result<(), RpcError> {
-    key(&request.key)
-}
-
-fn key(key: &[u8]) -> Result<(), RpcError> {
+pub(crate) fn key(key: &[u8]) -> Result<(), RpcError> {
     if key.is_empty() { Err(EMPTY_KEY) } else { Ok(()) }
 }
 
@@ -75,7 +71,7 @@ fn structure(request: &pb::TxnRequest, budget: usize) -> Result<(), RpcError> {
             None => return Err(KEY_NOT_FOUND),
             Some(Request::RequestRange(r)) => range(r)?,
             Some(Request::RequestPut(r)) => put(r)?,
-            Some(Request::RequestDeleteRange(r)) => delete_range(r)?,
+            Some(Request::RequestDeleteRange(r)) => key(&r.key)?,
             Some(Request::RequestTxn(r)) => structure(r, left)?,
         }
     }

@@ -49,33 +49,13 @@ impl Gate {
         Waiting { gate: self, position: Some(position), turn }
     }
 
-    /// Changes the size of the main part.
-    pub(crate) fn resize(self: &Arc<Self>, main: usize) {
-        self.change(|scheduler| scheduler.sizes.main = main);
-    }
-
-    /// See [`Scheduler::end_epoch`].
-    pub(crate) fn end_epoch(&self) -> u64 {
-        self.scheduler.lock().end_epoch()
-    }
-
-    /// See [`Scheduler::used_through`].
-    pub(crate) fn used_through(&self, epoch: u64) -> usize {
-        self.scheduler.lock().used_through(epoch)
-    }
-
-    /// See [`Scheduler::free_through`].
-    pub(crate) fn free_through(self: &Arc<Self>, epoch: u64) {
-        self.change(|scheduler| scheduler.free_through(epoch));
-    }
-
     /// Returns the amount in use, and the number of waiting requests.
     pub(crate) fn state(&self) -> (usize, usize) {
         self.scheduler.lock().state()
     }
 
     /// Changes the scheduler, and wakes the requests that then have room.
-    fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut Scheduler<Waker>) -> T) -> T {
+    pub(super) fn change<T>(self: &Arc<Self>, change: impl FnOnce(&mut Scheduler<Waker>) -> T) -> T {
         let mut scheduler = self.scheduler.lock();
         let result = change(&mut scheduler);
         let ready: Vec<_> = std::iter::from_fn(|| scheduler.next()).collect();

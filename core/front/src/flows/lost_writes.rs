@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::gate::Gate;
+use super::scheduler::Scheduler;
 
 /// Age from which a write gets a probe, and the time between two probes. They overlap, because a probe can be lost too.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -19,12 +20,12 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) async fn free<P: Future<Output = bool>>(gate: &Arc<Gate>, probe: impl Fn() -> P) {
     let mut probes = FuturesUnordered::new();
     loop {
-        let (epoch, due) = (gate.end_epoch(), Instant::now() + PROBE_INTERVAL);
+        let (epoch, due) = (gate.change(Scheduler::end_epoch), Instant::now() + PROBE_INTERVAL);
         loop {
             tokio::select! {
                 () = sleep_until(due) => break,
                 Some(overtaken) = probes.next() => if let Some(overtaken) = overtaken {
-                    gate.free_through(overtaken);
+                    gate.change(|scheduler| scheduler.free_through(overtaken));
                 },
             }
         }
@@ -32,7 +33,7 @@ pub(super) async fn free<P: Future<Output = bool>>(gate: &Arc<Gate>, probe: impl
         if waiting == 0 {
             return;
         }
-        if gate.used_through(epoch) > 0 {
+        if gate.change(|scheduler| scheduler.used_through(epoch)) > 0 {
             let is_applied = probe();
             probes.push(async move { is_applied.await.then_some(epoch) });
         }

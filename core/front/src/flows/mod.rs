@@ -253,7 +253,7 @@ impl Flows {
         let before = window.open_bytes();
         window.measure(UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(), sample);
         if window.open_bytes() != before {
-            self.gate(Resource::Writes).resize(window.open_bytes());
+            self.gate(Resource::Writes).change(|scheduler| scheduler.sizes.main = window.open_bytes());
         }
         turn.permit
     }
@@ -275,22 +275,14 @@ impl Flows {
 
     /// Adds traffic to the table.
     pub(crate) fn count(&self, flow: &Flow, usage: &Usage) {
-        self.count_at(self.now(), flow, usage);
+        self.count_ended(Instant::now(), flow, usage);
     }
 
     /// The same for a caller that has just read the clock.
     pub(crate) fn count_ended(&self, now: Instant, flow: &Flow, usage: &Usage) {
-        self.count_at(now - self.began, flow, usage);
-    }
-
-    fn count_at(&self, now: Duration, flow: &Flow, usage: &Usage) {
-        self.table().lock().add(now, flow, usage);
-    }
-
-    fn table(&self) -> &Mutex<Table> {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static NUMBER: usize = THREADS.fetch_add(1, Ordering::Relaxed) % TABLES);
-        &self.tables[NUMBER.with(|number| *number)]
+        self.tables[NUMBER.with(|number| *number)].lock().add(now - self.began, flow, usage);
     }
 
     pub(crate) fn report(&self) -> FlowReport {

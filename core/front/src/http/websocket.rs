@@ -47,7 +47,6 @@ pub(crate) fn serve(front: Arc<Front>, mut request: HttpRequest) -> HttpResponse
         return refusal(StatusCode::BAD_REQUEST, text);
     };
     let accepted = derive_accept_key(key.as_bytes());
-    let protocol_token = protocol_token(headers);
     let mut response = HttpResponse::new(Body::empty());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let answered = response.headers_mut();
@@ -56,35 +55,23 @@ pub(crate) fn serve(front: Arc<Front>, mut request: HttpRequest) -> HttpResponse
     if let Ok(accepted) = HeaderValue::try_from(accepted) {
         answered.insert(header::SEC_WEBSOCKET_ACCEPT, accepted);
     }
-    if protocol_token.is_some() {
+    if protocol_token(headers).is_some() {
         answered.insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(BEARER));
     }
     let (pieces, body) = mpsc::channel(PIECES_AHEAD);
     let mut inner = HttpRequest::new(Body::new(StreamBody::new(ReceiverStream::new(body))));
     *inner.method_mut() = Method::POST;
     *inner.uri_mut() = request.uri().clone();
-    *inner.headers_mut() = forwarded(headers, protocol_token);
-    if let Some(origin) = request.extensions().get::<Origin>() {
-        inner.extensions_mut().insert(origin.clone());
-    }
+    inner.headers_mut().extend(authorization(headers).map(|token| (header::AUTHORIZATION, token)));
+    inner.extensions_mut().insert(Origin::of(request.extensions()));
     tokio::spawn(converse(front, hyper::upgrade::on(&mut request), inner, pieces));
     response
 }
 
-/// Returns the headers for the call: `Origin`, `Referer` and the token of the handshake.
-fn forwarded(headers: &HeaderMap, protocol_token: Option<String>) -> HeaderMap {
-    let mut forwarded = HeaderMap::new();
-    for name in [header::ORIGIN, header::REFERER] {
-        if let Some(value) = headers.get(&name) {
-            forwarded.insert(name, value.clone());
-        }
-    }
-    if let Some(token) = cookie_token(headers).or(protocol_token)
-        && let Ok(value) = HeaderValue::try_from(format!("{BEARER} {token}"))
-    {
-        forwarded.insert(header::AUTHORIZATION, value);
-    }
-    forwarded
+/// Returns the token of the handshake in the form of the gateway's header.
+fn authorization(headers: &HeaderMap) -> Option<HeaderValue> {
+    let token = cookie_token(headers).or_else(|| protocol_token(headers))?;
+    HeaderValue::try_from(format!("{BEARER} {token}")).ok()
 }
 
 /// Returns the token from `Bearer, <token>` in the list of subprotocols. Browsers can set no other header.
@@ -188,14 +175,9 @@ mod tests {
     #[test]
     fn tokens_in_subprotocols_and_cookies_are_forwarded() {
         let given = headers(&[("sec-websocket-protocol", "Bearer,abc"), ("origin", "o"), ("x", "y")]);
-        let seen = forwarded(&given, protocol_token(&given));
-        assert_eq!(
-            (seen["authorization"].as_bytes(), seen["origin"].as_bytes()),
-            (&b"Bearer abc"[..], &b"o"[..])
-        );
-        assert_eq!(seen.len(), 2);
+        assert_eq!(authorization(&given).unwrap(), "Bearer abc");
         let both = headers(&[("sec-websocket-protocol", "Bearer, abc"), ("cookie", "a=b; token=def")]);
-        assert_eq!(forwarded(&both, protocol_token(&both))["authorization"], "Bearer def");
+        assert_eq!(authorization(&both).unwrap(), "Bearer def");
         assert_eq!(protocol_token(&headers(&[("sec-websocket-protocol", "chat, abc")])), None);
     }
 }

@@ -16,7 +16,7 @@ pub(crate) async fn list(
     request: Raw<pb::MemberListRequest>,
 ) -> Result<Encoded<pb::MemberListResponse>, RpcError> {
     let members = front.backend.reader()?.members(request.message.linearizable).await?;
-    Ok(pb::MemberListResponse { header: front.cluster_header(), members }.into())
+    Ok(pb::MemberListResponse { header: Some(front.backend.header(0)), members }.into())
 }
 
 pub(crate) async fn add(
@@ -27,7 +27,7 @@ pub(crate) async fn add(
     let urls = request.message.peer_ur_ls;
     check_peer_urls(&urls)?;
     let (member, members) = front.backend.member()?.member_add(urls, request.message.is_learner).await?;
-    Ok(pb::MemberAddResponse { header: front.cluster_header(), member: Some(member), members }.into())
+    Ok(pb::MemberAddResponse { header: Some(front.backend.header(0)), member: Some(member), members }.into())
 }
 
 pub(crate) async fn remove(
@@ -36,7 +36,7 @@ pub(crate) async fn remove(
     request: Raw<pb::MemberRemoveRequest>,
 ) -> Result<Encoded<pb::MemberRemoveResponse>, RpcError> {
     let members = front.backend.member()?.member_remove(request.message.id).await?;
-    Ok(pb::MemberRemoveResponse { header: front.cluster_header(), members }.into())
+    Ok(pb::MemberRemoveResponse { header: Some(front.backend.header(0)), members }.into())
 }
 
 /// Changes a member's peer URLs. Invalid URLs are rejected as in [`add`]. etcd accepts them, and then each
@@ -49,7 +49,7 @@ pub(crate) async fn update(
     check_peer_urls(&request.message.peer_ur_ls)?;
     let members =
         front.backend.member()?.member_update(request.message.id, request.message.peer_ur_ls).await?;
-    Ok(pb::MemberUpdateResponse { header: front.cluster_header(), members }.into())
+    Ok(pb::MemberUpdateResponse { header: Some(front.backend.header(0)), members }.into())
 }
 
 pub(crate) async fn promote(
@@ -58,13 +58,7 @@ pub(crate) async fn promote(
     request: Raw<pb::MemberPromoteRequest>,
 ) -> Result<Encoded<pb::MemberPromoteResponse>, RpcError> {
     let members = front.backend.member()?.member_promote(call.caller, request.message.id).await?;
-    Ok(pb::MemberPromoteResponse { header: front.cluster_header(), members }.into())
-}
-
-impl Front {
-    fn cluster_header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.backend.header(0))
-    }
+    Ok(pb::MemberPromoteResponse { header: Some(front.backend.header(0)), members }.into())
 }
 
 fn check_peer_urls(urls: &[String]) -> Result<(), RpcError> {

@@ -27,14 +27,14 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 
 use crate::calls::admission::Call;
-use crate::calls::check::name_prefix;
+use crate::calls::check::{self, name_prefix};
 use crate::calls::forward::tunnel::{RANGE, TXN};
 use crate::calls::forward::watches::Relay;
 use crate::calls::permissions::Need;
 use crate::calls::request::{Responder, produced};
 use crate::services::lease;
 use crate::{Front, Outbound, Raw};
-use stanchion_member::refusal::{EMPTY_KEY, RpcError, STOPPED};
+use stanchion_member::refusal::{RpcError, STOPPED};
 use stanchion_member::{Deliveries, Encoded, NewWatcher, WatchControl, WatchDelivery};
 
 /// TTL of the lease for callers without one, in seconds.
@@ -67,9 +67,7 @@ pub(crate) async fn unlock(
     call: Call,
     request: Raw<lk::UnlockRequest>,
 ) -> Result<Encoded<lk::UnlockResponse>, RpcError> {
-    if request.message.key.is_empty() {
-        return Err(inner(EMPTY_KEY));
-    }
+    check::key(&request.message.key).map_err(inner)?;
     let delete = pb::DeleteRangeRequest { key: request.message.key, ..Default::default() };
     let answer = front.propose(call, RequestKind::DeleteRange, delete.encode_to_vec().into()).await;
     let deleted: pb::DeleteRangeResponse = answer.map_err(inner)?.decode()?;
@@ -277,9 +275,7 @@ impl Steps<'_> {
 
     /// Writes or deletes `key` if its create revision is still `revision`.
     async fn guarded(&self, key: &Bytes, revision: i64, write: Request) -> Result<pb::TxnResponse, RpcError> {
-        if key.is_empty() {
-            return Err(inner(EMPTY_KEY));
-        }
+        check::key(key).map_err(inner)?;
         let compare = vec![created_at(key, revision)];
         self.txn(pb::TxnRequest { compare, success: vec![op(write)], failure: vec![] }).await
     }

@@ -57,7 +57,7 @@ pub(crate) async fn delete_range(
     call: Call,
     request: Raw<pb::DeleteRangeRequest>,
 ) -> Result<Encoded<pb::DeleteRangeResponse>, RpcError> {
-    check::delete_range(&request.message)?;
+    check::key(&request.message.key)?;
     front.propose(call, RequestKind::DeleteRange, request.bytes).await
 }
 
