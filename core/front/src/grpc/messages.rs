@@ -37,7 +37,7 @@ impl Messages {
         if let Some(next_long) = self.next_long.take() {
             return Poll::Ready(Frame::data(next_long));
         }
-        let mut short = ShortMessages::default();
+        let mut short = BytesMut::new();
         while self.trailers.is_none() && short.len() < SHARED_FRAME_BYTES {
             match self.messages.as_mut().poll_next(context) {
                 Poll::Pending if short.is_empty() => return Poll::Pending,
@@ -49,48 +49,15 @@ impl Messages {
                     self.next_long = Some(message);
                     break;
                 }
-                Poll::Ready(Some(Ok(message))) => short.push(message),
+                Poll::Ready(Some(Ok(message))) => short.put(message),
                 Poll::Ready(Some(Err(status))) => self.trailers = Some(failed(&status)),
                 Poll::Ready(None) => self.trailers = Some(succeeded()),
             }
         }
         match self.trailers.take_if(|_| short.is_empty()) {
             Some(trailers) => Poll::Ready(Frame::trailers(trailers)),
-            None => Poll::Ready(Frame::data(short.into_data())),
+            None => Poll::Ready(Frame::data(Prefixed::bare(short.freeze()))),
         }
-    }
-}
-
-/// Short messages that are sent together. A single one is not copied.
-#[derive(Default)]
-struct ShortMessages {
-    first: Option<Prefixed>,
-    /// All messages with their prefixes, if there are several.
-    joined: BytesMut,
-}
-
-impl ShortMessages {
-    fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Length with the prefixes, in bytes.
-    fn len(&self) -> usize {
-        self.first.as_ref().map_or(0, Prefixed::remaining) + self.joined.len()
-    }
-
-    fn push(&mut self, message: Prefixed) {
-        if self.is_empty() {
-            self.first = Some(message);
-            return;
-        }
-        for message in self.first.take().into_iter().chain([message]) {
-            self.joined.put(message);
-        }
-    }
-
-    fn into_data(self) -> Prefixed {
-        self.first.unwrap_or_else(|| Prefixed::bare(self.joined.freeze()))
     }
 }
 
