@@ -50,7 +50,6 @@ mod serve;
 mod services;
 mod waiting;
 
-use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -80,7 +79,7 @@ pub use http::entrance::{Entrance, Pass};
 pub use http::service::{HttpAnswer, HttpService};
 pub use http::{text as http_response, unescaped};
 pub use memory_limit::memory_limit;
-pub use serve::{Servers, serve, serve_with};
+pub use serve::{Servers, serve};
 pub use waiting::{Awaited, Obstacle, serve_waiting};
 
 /// An HTTP request. Its body arrives in parts.
@@ -279,13 +278,6 @@ impl Front {
 struct Raw<M> {
     message: M,
     bytes: Bytes,
-}
-
-impl<M> fmt::Debug for Raw<M> {
-    /// Omits the message, because it may contain a password.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Raw").field("bytes", &self.bytes.len()).finish_non_exhaustive()
-    }
 }
 
 type Inbound<M> = Pin<Box<dyn Stream<Item = Result<Raw<M>, Status>> + Send>>;

@@ -19,7 +19,7 @@ use crate::calls::request::{self, Serve, response, responses};
 use crate::calls::route::{Route, ServedBy};
 use crate::connection::accept::ClientInfo;
 use crate::connection::origin::Origin;
-use crate::connection::unread;
+use crate::connection::unread::ReadToEnd;
 use crate::gateway::{self, Json};
 use crate::grpc::GrpcRequest;
 use crate::grpc::head::Head;
@@ -138,23 +138,22 @@ static METHODS: &[Method] = grpc_methods!(methods);
 
 /// Serves a gRPC call.
 pub(crate) fn serve_grpc(front: Arc<Front>, request: GrpcRequest, client: ClientInfo) -> grpc::Serving {
-    let head = match Head::of(&request) {
-        Ok(head) => head,
+    let path = request.uri().path_and_query().map_or("", |path| path.as_str());
+    let found = Head::of(&request).and_then(|head| match by_path(path) {
+        Some(method) => Ok((head, method)),
+        None => Err(Box::new(head.respond(request.headers(), Err(unknown(path))))),
+    });
+    let (head, method) = match found {
+        Ok(found) => found,
         Err(refusal) => {
-            unread::discard(request.into_body());
+            drop(ReadToEnd::new(request.into_body()));
             return Box::pin(async { *refusal });
         }
-    };
-    let path = request.uri().path_and_query().map_or("", |path| path.as_str());
-    let Some(method) = by_path(path) else {
-        let unknown = head.respond(request.headers(), Err(unknown(path)));
-        unread::discard(request.into_body());
-        return Box::pin(async { unknown });
     };
     if !may_divert(&front, method.route) {
         return execute_grpc(front, method, request, head, client);
     }
-    let mut request = request.map(|body| Body::new(unread::ReadToEnd::new(body)));
+    let mut request = request.map(|body| Body::new(ReadToEnd::new(body)));
     Box::pin(async move {
         let encoding = Encoding { is_json: false, failure: |status| Frame::trailers(failed(status)) };
         match divert(&front, &client.origin, method.route, &mut request, encoding).await {

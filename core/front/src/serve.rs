@@ -56,7 +56,7 @@ impl Servers {
 
     /// Serves `listener` in a new task.
     pub fn add(&mut self, listener: Listener, security: Security, offer: Offer) {
-        self.tasks.spawn(serve_with(self.front.clone(), listener, security, offer, self.stop.subscribe()));
+        self.tasks.spawn(serve(self.front.clone(), listener, security, offer, self.stop.subscribe()));
     }
 
     /// Serves the clients that other members forward, and prepares the own calls for a sickness.
@@ -97,21 +97,8 @@ impl Servers {
     }
 }
 
-/// Serves `listener` without TLS. Otherwise the same as [`serve_with`].
-///
-/// # Errors
-/// See [`serve_with`].
-pub async fn serve(
-    front: Arc<Front>,
-    listener: Listener,
-    offer: Offer,
-    stop: watch::Receiver<bool>,
-) -> io::Result<()> {
-    serve_with(front, listener, Security::Plain, offer, stop).await
-}
-
 /// Serves `listener` until `stop` becomes true. Then it finishes the requests in progress and returns.
-pub async fn serve_with(
+pub async fn serve(
     front: Arc<Front>,
     listener: Listener,
     security: Security,

@@ -20,24 +20,7 @@ const BYTES_MAX: usize = 16 << 20;
 /// Maximum time for reading the rest of a body.
 const TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Reads the rest of `body` in a new task.
-pub(crate) fn discard(mut body: Incoming) {
-    if body.is_end_stream() {
-        return;
-    }
-    // There is no runtime while the process exits.
-    let Ok(runtime) = Handle::try_current() else { return };
-    runtime.spawn(tokio::time::timeout(TIME_MAX, async move {
-        let mut left = BYTES_MAX;
-        while left > 0
-            && let Some(Ok(frame)) = body.frame().await
-        {
-            left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
-        }
-    }));
-}
-
-/// A request body of which the unread part is [discarded](discard) when it is dropped.
+/// A request body. When it is dropped, a new task reads its rest.
 pub(crate) struct ReadToEnd(Option<Incoming>);
 
 impl ReadToEnd {
@@ -48,9 +31,17 @@ impl ReadToEnd {
 
 impl Drop for ReadToEnd {
     fn drop(&mut self) {
-        if let Some(body) = self.0.take() {
-            discard(body);
-        }
+        let Some(mut body) = self.0.take().filter(|body| !body.is_end_stream()) else { return };
+        // There is no runtime while the process exits.
+        let Ok(runtime) = Handle::try_current() else { return };
+        runtime.spawn(tokio::time::timeout(TIME_MAX, async move {
+            let mut left = BYTES_MAX;
+            while left > 0
+                && let Some(Ok(frame)) = body.frame().await
+            {
+                left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+            }
+        }));
     }
 }
 

@@ -10,22 +10,10 @@ use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 
 use crate::calls::admission::Call;
+use crate::services::proposed;
 use crate::{Front, Raw};
 use stanchion_member::Encoded;
 use stanchion_member::refusal::{AUTH_FAILED, AUTH_NOT_ENABLED, NO_PASSWORD_USER, RpcError};
-
-/// Defines handlers that propose the request with its original bytes.
-macro_rules! proposed {
-    ($($name:ident: $request:ident => $response:ident, $kind:ident;)*) => {
-        $(pub(crate) async fn $name(
-            front: Arc<Front>,
-            call: Call,
-            request: Raw<pb::$request>,
-        ) -> Result<Encoded<pb::$response>, RpcError> {
-            front.propose(call, RequestKind::$kind, request.bytes).await
-        })*
-    };
-}
 
 proposed! {
     enable: AuthEnableRequest => AuthEnableResponse, AuthEnable;

@@ -16,6 +16,7 @@ use crate::calls::forward::tunnel::{RANGE, TXN};
 use crate::calls::request::{Responder, produced};
 use crate::connection::event_loops::run_on;
 use crate::flows::LARGE;
+use crate::services::proposed;
 use crate::{Front, Outbound, Raw};
 use stanchion_member::refusal::{LEARNER, NO_SPACE, RpcError, STOPPED};
 use stanchion_member::{Answer, Caller, Encoded, Reader};
@@ -84,13 +85,7 @@ pub(crate) async fn txn(
     }
 }
 
-pub(crate) async fn compact(
-    front: Arc<Front>,
-    call: Call,
-    request: Raw<pb::CompactionRequest>,
-) -> Result<Encoded<pb::CompactionResponse>, RpcError> {
-    front.propose(call, RequestKind::Compaction, request.bytes).await
-}
+proposed!(compact: CompactionRequest => CompactionResponse, Compaction;);
 
 /// Streams the result of a range in chunks of the same revision.
 pub(crate) async fn range_stream(

@@ -13,6 +13,7 @@ use tonic::Status;
 
 use crate::calls::admission::Call;
 use crate::calls::forward::renewals::{RENEWALS_MAX, RenewalRelay};
+use crate::services::proposed;
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::Encoded;
 use stanchion_member::refusal::{NO_LEADER, RpcError};
@@ -50,13 +51,7 @@ pub(crate) fn choose_id(front: &Front) -> i64 {
     }
 }
 
-pub(crate) async fn revoke(
-    front: Arc<Front>,
-    call: Call,
-    request: Raw<pb::LeaseRevokeRequest>,
-) -> Result<Encoded<pb::LeaseRevokeResponse>, RpcError> {
-    front.propose(call, RequestKind::LeaseRevoke, request.bytes).await
-}
+proposed!(revoke: LeaseRevokeRequest => LeaseRevokeResponse, LeaseRevoke;);
 
 pub(crate) async fn time_to_live(
     front: Arc<Front>,

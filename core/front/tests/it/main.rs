@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{v3electionpb as el, v3lockpb as lk};
-use stanchion_front::{EventLoops, Front, HttpService, Limits, Listener, Offer, serve};
+use stanchion_front::{EventLoops, Front, HttpService, Limits, Listener, Offer, Security, serve};
 use stanchion_member::condition::Diversion;
 use stanchion_member::{Space, WatchDelivery};
 use stanchion_observe::metrics::Metrics;
@@ -76,7 +76,7 @@ async fn start_with_services(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (stop, stopped) = tokio::sync::watch::channel(false);
-    tokio::spawn(serve(front, Listener::Tcp(listener), offer, stopped));
+    tokio::spawn(serve(front, Listener::Tcp(listener), Security::Plain, offer, stopped));
     let channel = Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
     Running { fake, address, channel, _stop: stop }
 }

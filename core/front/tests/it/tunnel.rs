@@ -47,7 +47,13 @@ impl Pair {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (stop, stopped) = tokio::sync::watch::channel(false);
-        tokio::spawn(serve(front.clone(), Listener::Tcp(listener), Offer::Everything, stopped));
+        tokio::spawn(serve(
+            front.clone(),
+            Listener::Tcp(listener),
+            Security::Plain,
+            Offer::Everything,
+            stopped,
+        ));
         Pair { fake, front, substitute, url, _running: ([servers, its_servers], stop) }
     }
 

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use stanchion_api::mvccpb::KeyValue;
 use stanchion_auth::{AuthStore, Permission, PermissionType};
 use stanchion_console::{Console, Settings};
-use stanchion_front::{EventLoops, Front, Limits, Listener, Offer, serve};
+use stanchion_front::{EventLoops, Front, Limits, Listener, Offer, Security, serve};
 use stanchion_observe::metrics::Metrics;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -42,7 +42,7 @@ async fn start(allows_changes: bool) -> Running {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let (stop, stopped) = tokio::sync::watch::channel(false);
-    tokio::spawn(serve(front, Listener::Tcp(listener), Offer::Everything, stopped));
+    tokio::spawn(serve(front, Listener::Tcp(listener), Security::Plain, Offer::Everything, stopped));
     Running { fake, address, _stop: stop }
 }
 
