@@ -40,6 +40,13 @@ impl RootPassword {
 
     /// Returns when access control is enabled. Other members may take the same steps at the same time.
     pub async fn enable_access_control(&self, member: &MemberHandle) {
+        // A refusal would stop a member whose cluster already has this password.
+        if self.password.trim() != self.password {
+            tracing::warn!(
+                "the line in --root-password-file begins or ends with a blank, which is part of the password; \
+                 if that is a mistake, correct the file and run `etcdctl user passwd root`"
+            );
+        }
         loop {
             match self.step(member).await {
                 Ok(true) => return,
@@ -95,6 +102,10 @@ impl RootPassword {
                     pb::AuthUserAddRequest { name, hashed_password: hash().await?, ..Default::default() };
                 ("/etcdserverpb.Auth/UserAdd", RequestKind::AuthUserAdd, add.encode_to_vec())
             }
+            // With its role, root is complete, and its password may be newer than the file.
+            Some(root) if root.roles.iter().any(|role| role == ROOT_ROLE) => {
+                ("/etcdserverpb.Auth/AuthEnable", RequestKind::AuthEnable, Vec::new())
+            }
             // A user without a password logs in with a certificate.
             Some(root) if !matches && root.no_password != Some(true) => {
                 let hashed_password = hash().await?;
@@ -103,11 +114,10 @@ impl RootPassword {
                 let kind = RequestKind::AuthUserChangePassword;
                 ("/etcdserverpb.Auth/UserChangePassword", kind, change.encode_to_vec())
             }
-            Some(root) if !root.roles.iter().any(|role| role == ROOT_ROLE) => {
+            Some(_) => {
                 let grant = pb::AuthUserGrantRoleRequest { user: name, role: ROOT_ROLE.to_owned() };
                 ("/etcdserverpb.Auth/UserGrantRole", RequestKind::AuthUserGrantRole, grant.encode_to_vec())
             }
-            Some(_) => ("/etcdserverpb.Auth/AuthEnable", RequestKind::AuthEnable, Vec::new()),
         })
     }
 }

@@ -43,6 +43,29 @@ fn a_root_from_before_access_control_gets_the_password() {
 }
 
 #[test]
+fn the_file_does_not_bring_a_retired_password_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = Server::start(dir.path(), &FLAGS[..1]);
+    assert_eq!(server.send("POST", "/v3/auth/user/add", r#"{"name":"root","password":"present"}"#).0, 200);
+    assert_eq!(server.send("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#).0, 200);
+    server.stop(Signal::TERM);
+
+    std::fs::write(dir.path().join("password"), "retired\n").unwrap();
+    let server = Server::start(dir.path(), &FLAGS);
+    assert!(server.said.contains("root keeps its password"), "{}", server.said);
+    assert!(logs_in(&server, "present") && !logs_in(&server, "retired"));
+}
+
+#[test]
+fn a_blank_around_the_password_causes_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("password"), "pasted \n").unwrap();
+    let server = Server::start(dir.path(), &FLAGS);
+    assert!(server.said.contains("ends with a blank"), "{}", server.said);
+    assert!(logs_in(&server, "pasted "));
+}
+
+#[test]
 fn an_unusable_file_prevents_the_start() {
     for content in [None, Some(""), Some("\n"), Some("two\nlines"), Some(&*"x".repeat(73))] {
         let dir = tempfile::tempdir().unwrap();
