@@ -58,6 +58,14 @@ check_period() {
     [ "$now" -ge "$2" ] || refuse "$1 of $name is not valid yet. Correct the clock of this machine, or that of yours and run: stanchion init renew"
     [ "$now" -le "$3" ] || refuse "$1 of $name has expired. Check the clocks of this machine and of yours, and run: stanchion init renew"
 }
+# A member that listens on one address needs that one. With a host name, it listens on all.
+check_address() {
+    address=$(setting LISTEN_PEER_URLS | sed -E 's|,.*||; s|^https?://||; s|:[0-9]+[[:space:]]*$||' | tr -d '[]')
+    case $address in 0.0.0.0 | :: | ::1 | 127.*) return ;; esac
+    own=$(hostname -I) || refuse "install the program hostname, which lists the addresses of this machine."
+    echo "$own" | tr ' ' '\n' | grep -qxF "$address" ||
+        refuse "$name needs the address $address, and this machine has:" $own". Use the folder of this machine."
+}
 
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
 if [ "${1:-}" = --leave ]; then
@@ -77,6 +85,7 @@ elif [ -n "$(former_settings)" ]; then
     refuse "this machine has other settings, and would stop serving their data. If it may, add those that the cluster needs, such as" \
         "the quota, to stanchion.conf in the folder of each member. Then move these files away:" $(former_settings)
 else
+    check_address
     for file in *-key.pem root-password backup.*; do
         [ ! -e "$to/$file" ] || cmp -s "$file" "$to/$file" || refuse "$to/$file has another secret. Move it away."
     done
@@ -106,6 +115,8 @@ for file in backup.*; do
     [ ! -e "$file" ] || cmp -s "$file" "$to/$file" ||
         echo "$to/$file differs from the folder of $name, and stays. Copy it to all folders, or new machines get another secret."
 done
+[ ! -e root-password ] || cmp -s root-password $to/root-password ||
+    echo "$to/root-password differs from the folder of $name, and stays. To change the password, run: stanchion ctl user passwd root"
 kept=
 for file in ca.pem peer-ca.pem server.pem peer.pem; do
     key=${file%.pem}-key.pem

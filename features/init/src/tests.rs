@@ -203,6 +203,7 @@ const MACHINES: &str = r#"
     chown() { :; }
     sync() { :; }
     runuser() { :; }
+    hostname() { cat "$root/addresses" 2>/dev/null || echo "${root##*/} "; }
     date() { cat "$root/clock" 2>/dev/null || command date "$@"; }
     install() { shift 4 && cp "$@"; }
     systemctl() { [ "$1" != is-active ] || cat "$root/state"; }
@@ -348,6 +349,27 @@ fn an_outdated_copy_of_the_directory_removes_no_member() {
     append(&site.folder("admin/members"), "d=https://10.0.0.4:2380\n");
     init(&site.0, "renew").unwrap();
     site.deploy(&[]).unwrap();
+}
+
+#[test]
+fn a_machine_refuses_the_folder_for_another_address() {
+    let site = Site::new();
+    let addresses = site.machine(1).join("addresses");
+    fs::write(&addresses, "10.0.0.11 fd00::1 \n").unwrap();
+    let before = files(&site.machine(1));
+    let refusal = site.deploy(&["a"]).unwrap_err();
+    assert!(refusal.contains("a needs the address 10.0.0.1, and this machine has: 10.0.0.11"), "{refusal}");
+    assert!(files(&site.machine(1)) == before);
+    fs::write(&addresses, "10.0.0.11 10.0.0.1 \n").unwrap();
+    site.deploy(&["a"]).unwrap();
+}
+
+#[test]
+fn deploy_says_that_a_changed_file_does_not_change_the_password() {
+    let site = Site::new();
+    assert!(!site.deploy(&["a"]).unwrap().contains("password"));
+    fs::write(site.folder("a/root-password"), "second\n").unwrap();
+    assert!(site.deploy(&["a"]).unwrap().contains("run: stanchion ctl user passwd root"));
 }
 
 #[test]
