@@ -19,6 +19,7 @@ use der::pem::LineEnding;
 use p256::SecretKey;
 use p256::ecdsa::{DerSignature, SigningKey};
 use p256::elliptic_curve::Generate as _;
+use p256::pkcs8::EncodePrivateKey as _;
 use x509_cert::builder::profile::BuilderProfile;
 use x509_cert::builder::{self, Builder as _, CertificateBuilder};
 use x509_cert::certificate::TbsCertificate;
@@ -115,7 +116,9 @@ pub fn self_signed(folder: &Path, hosts: &[String], years: u32) -> Result<Pair, 
     };
     let key = SecretKey::generate();
     let certificate = profile.sign(&key, &key.clone().into(), YEAR * years)?;
-    pair.write(&certificate, &pem_of(&key)?)?;
+    // SEC 1, like the key of etcd.
+    let key = key.to_sec1_pem(LineEnding::LF).map_err(|error| IssueError::Content(error.to_string()))?;
+    pair.write(&certificate, &key)?;
     tracing::warn!(certificate = %pair.cert_file.display(), "automatically generate certificates");
     Ok(pair)
 }
@@ -249,8 +252,9 @@ fn alternative_name(host: &str) -> der::Result<GeneralName> {
     }
 }
 
+/// Encodes a key in PKCS #8, the only form that Java reads.
 fn pem_of(key: &SecretKey) -> Result<impl std::ops::Deref<Target = String> + use<>, IssueError> {
-    key.to_sec1_pem(LineEnding::LF).map_err(|error| IssueError::Content(error.to_string()))
+    key.to_pkcs8_pem(LineEnding::LF).map_err(|error| IssueError::Content(error.to_string()))
 }
 
 fn create_folder(folder: &Path) -> Result<(), IssueError> {

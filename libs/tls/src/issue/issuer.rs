@@ -30,7 +30,7 @@ const BACKDATED: Duration = Duration::from_secs(3600);
 pub struct Credential {
     /// The certificate.
     pub certificate: String,
-    /// The private key, without encryption.
+    /// The private key, without encryption. New ones are in PKCS #8; SEC 1 is read too.
     pub key: String,
 }
 
@@ -44,7 +44,7 @@ impl Credential {
     /// Parses both parts, and checks that they belong together.
     pub(super) fn parse(&self) -> Result<(Certificate, SecretKey), IssueError> {
         let certificate = parse(&self.certificate)?;
-        let key = SecretKey::from_sec1_pem(&self.key)
+        let key = SecretKey::from_pem(&self.key)
             .map_err(|error| IssueError::Content(format!("the key is no P-256 key in PEM form: {error}")))?;
         if *certificate.tbs_certificate().subject_public_key_info() != public_key(&key)? {
             return Err(IssueError::Content("the key belongs to another certificate".to_owned()));
@@ -222,6 +222,17 @@ mod tests {
         assert_ne!(old.serial_number(), new.serial_number());
         assert!(new.validity().not_after.to_system_time() > SystemTime::now() + 8 * DAY);
         assert!(new.validity().not_before.to_system_time() < SystemTime::now() - BACKDATED / 2);
+    }
+
+    #[test]
+    fn keys_are_written_in_pkcs8_and_also_read_in_sec1() {
+        let new = Issuer::generate("CN=ca", DAY).unwrap();
+        let client = Issuer::open(&new).unwrap().issue("CN=app", Purpose::Client, DAY).unwrap();
+        assert!([&new, &client].iter().all(|it| it.key.starts_with("-----BEGIN PRIVATE KEY-----")));
+        let key = new.parse().unwrap().1.to_sec1_pem(der::pem::LineEnding::LF).unwrap().to_string();
+        let former = Credential { key, ..new };
+        Issuer::open(&former).unwrap().renew(&client.certificate, &[], DAY).unwrap();
+        former.to_pkcs12().unwrap();
     }
 
     #[test]

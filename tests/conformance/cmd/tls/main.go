@@ -1,5 +1,5 @@
 // Tests TLS: a mixed cluster with certificates, several kinds of clients, refusals with the texts of etcd 3.7, and
-// certificates that change under load. Arguments select the parts mixed, refusals and rotation.
+// certificates that change under load. Arguments select the parts mixed, init, refusals and rotation.
 package main
 
 import (
@@ -20,9 +20,9 @@ import (
 func main() {
 	harness.Run("tls", func(j *harness.Judge) error {
 		parts := map[string]func(*harness.Judge) error{
-			"mixed": mixed, "refusals": refusals, "rotation": rotation,
+			"mixed": mixed, "init": initFiles, "refusals": refusals, "rotation": rotation,
 		}
-		for _, name := range []string{"mixed", "refusals", "rotation"} {
+		for _, name := range []string{"mixed", "init", "refusals", "rotation"} {
 			if len(os.Args) > 1 && !slices.Contains(os.Args[1:], name) {
 				continue
 			}
@@ -93,14 +93,14 @@ func mixed(j *harness.Judge) error {
 		return err
 	}
 	j.Check(victim.AwaitReady(), "%s comes back", victim)
-	tools(j, a, victim, client)
+	tools(j, a.CA(), victim, client)
 	return nil
 }
 
 // tools connects to Stanchion with common programs.
-func tools(j *harness.Judge, a *pki.Authority, m *members.Member, client pki.Pair) {
+func tools(j *harness.Judge, ca string, m *members.Member, client pki.Pair) {
 	for _, release := range []string{"3.4", "3.5", "3.7"} {
-		out, err := harness.Output(nil, harness.Tool(release, "etcdctl"), "--endpoints="+m.Client, "--cacert="+a.CA(),
+		out, err := harness.Output(nil, harness.Tool(release, "etcdctl"), "--endpoints="+m.Client, "--cacert="+ca,
 			"--cert="+client.Cert, "--key="+client.Key, "endpoint", "health")
 		j.Check(err, "etcdctl %s: %s", release, strings.TrimSpace(string(out)))
 	}
@@ -110,14 +110,14 @@ func tools(j *harness.Judge, a *pki.Authority, m *members.Member, client pki.Pai
 		{"env", "NODE_PATH=" + filepath.Join(work, "clients/node/node_modules"), "node", filepath.Join(clients, "node/tls.js")},
 		{"java", "-cp", filepath.Join(work, "clients/java/target/dependency/*"), filepath.Join(clients, "java/Tls.java")},
 	} {
-		args := append(program[1:], strings.TrimPrefix(m.Client, "https://"), a.CA(), client.Cert, client.Key)
+		args := append(program[1:], strings.TrimPrefix(m.Client, "https://"), ca, client.Cert, client.Key)
 		_, err := harness.Output(nil, program[0], args...)
 		j.Check(err, "%s writes and reads a key", filepath.Base(program[len(program)-1]))
 	}
 	for _, version := range []string{"--http1.1", "--http2"} {
 		ask := func(path string, more ...string) (string, error) {
 			args := append([]string{
-				"-sS", "--fail", version, "-w", "%{http_version}", "--cacert", a.CA(), "--cert", client.Cert, "--key", client.Key,
+				"-sS", "--fail", version, "-w", "%{http_version}", "--cacert", ca, "--cert", client.Cert, "--key", client.Key,
 			}, more...)
 			out, err := harness.Output(nil, "curl", append(args, m.Client+path)...)
 			return string(out), err
