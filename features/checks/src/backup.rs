@@ -24,7 +24,7 @@ pub struct Backup {
     pub remedy: Option<&'static str>,
     /// Members that archive nothing while they lead.
     pub members_without: Vec<String>,
-    /// Followers that do not find the writes of a working backup in their own target.
+    /// Followers that do not find the writes of a working backup in their own target. If they are the majority, the leader has the problem.
     pub members_elsewhere: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ impl Backup {
         let age_seconds = verified.map(|time| (now + metrics.clock_ahead.unwrap_or(0.0) - time) as u64);
         let is_set = |refusal: &Refusal| metrics.sum(REFUSED, ("reason", refusal.word())) > Some(0.0);
         let without: Vec<&Seen> = cluster.members.iter().filter(|seen| archived(seen) == Some(0.0)).collect();
-        let trouble = if let Some(refusal) = Refusal::ALL.into_iter().find(is_set) {
+        let mut trouble = if let Some(refusal) = Refusal::ALL.into_iter().find(is_set) {
             Some((format!("nothing is archived: {}", refusal.fact()), refusal.remedy()))
         } else if let Some(leader) = without.iter().find(|seen| seen.role() == "leader") {
             let remedy = "set --backup-to on all members; until then, move the leadership to one that has it";
@@ -71,12 +71,20 @@ impl Backup {
                 Some(age) => (age > LATE_SECONDS).then(|| ("the backup is late".to_owned(), remedy)),
             }
         };
-        let (problem, remedy) = trouble.unzip();
         let is_elsewhere =
             |seen: &&&Seen| seen.metrics().and_then(|metrics| metrics.value(ELSEWHERE)) == Some(1.0);
-        let elsewhere = with.iter().filter(is_elsewhere).filter(|_| leader.is_some() && problem.is_none());
+        let mut elsewhere: Vec<String> = with.iter().filter(is_elsewhere).map(|seen| seen.name()).collect();
+        elsewhere.retain(|_| leader.is_some() && trouble.is_none());
+        if let Some(leader) = leader.filter(|_| elsewhere.len() > with.len() / 2) {
+            elsewhere.clear();
+            let problem =
+                format!("the leader {} writes to another archive than the majority has", leader.name());
+            let remedy = "compare its --backup-to, mount, keys and credentials with theirs; until then, move the leadership";
+            trouble = Some((problem, remedy));
+        }
+        let (problem, remedy) = trouble.unzip();
         Some(Backup {
-            members_elsewhere: elsewhere.map(|seen| seen.name()).collect(),
+            members_elsewhere: elsewhere,
             age_seconds,
             problem,
             remedy,
@@ -135,6 +143,15 @@ mod tests {
     #[test]
     fn no_target_is_blamed_without_a_leader() {
         assert!(!lines_with(0, &["997\nstanchion_backup_elsewhere 1"]).unwrap().contains("does not find"));
+    }
+
+    #[test]
+    fn the_member_that_differs_from_the_majority_is_named() {
+        let elsewhere = "1\nstanchion_backup_elsewhere 1";
+        let said = lines(&["997", elsewhere, elsewhere]).unwrap();
+        assert!(said.contains("the leader m1 writes to another archive") && !said.contains("m2"), "{said}");
+        let said = lines(&["997", elsewhere, "1"]).unwrap();
+        assert!(said.contains("m2 does not find") && !said.contains("m1"), "{said}");
     }
 
     #[test]
