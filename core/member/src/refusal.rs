@@ -125,7 +125,7 @@ catalogue! {
         "Send a version such as `3.7`, or none.";
     /// Unknown sort order or target.
     INVALID_SORT = InvalidArgument "etcdserver: invalid sort option", "Use an order and a target of the API.";
-    /// The revision is at or below the compacted one.
+    /// The revision is below the compacted one, or a compaction names that one again.
     COMPACTED = OutOfRange "etcdserver: mvcc: required revision has been compacted",
         "Read the current state and go on from its revision. Keep more history with `--auto-compaction-retention`.";
     /// The revision is above the current one.
@@ -252,7 +252,7 @@ catalogue! {
         "Wait until all members are connected, then repeat the request.";
     /// The alarm CORRUPT is active.
     CORRUPT = DataLoss "etcdserver: corrupt cluster",
-        "`stanchion ctl doctor` names the member with other data: replace it, then disarm the alarm.";
+        "`stanchion ctl doctor` names the members that differ. Compare their data, because the majority can be wrong. Repair the wrong side, then disarm the alarm.";
     /// A learner does not serve this.
     LEARNER = FailedPrecondition "etcdserver: rpc not supported for learner",
         "Use another member, or promote this one.";
