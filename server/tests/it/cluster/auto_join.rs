@@ -679,14 +679,17 @@ async fn a_cluster_that_yields_leaves_the_archive_alone() {
         member.stop().await;
     }
 
-    // Without a quorum, the others write nothing. The wait is longer than a leader's wait for that silence.
+    // Without a quorum, the others write nothing. A leader would wait for that silence, and report the wait at its stop.
     put_back(&members[0], &earlier);
     members[1].start();
     eventually("the probes", async || probe(&members[1], "/livez")).await;
+    let unfinished = members[0].lines(&["the backup lacks the last writes"]);
     members[0].start();
     members[0].until_said("refuses all keys").await;
-    tokio::time::sleep(std::time::Duration::from_secs(10)).await;
+    members[0].stop().await;
+    assert_eq!(members[0].lines(&["the backup lacks the last writes"]), unfinished);
     assert!(!members[0].said("the backup begins with a new base"));
+    members[0].start();
     members[2].start();
     whole(&members).await;
     status_says(&members[1], "restorable").await;
