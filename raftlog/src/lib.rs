@@ -5,9 +5,9 @@
 //!
 //! `wal/` is a log of `stanchion-wal`. Its metadata contains the first members. `snap/` is a directory of `stanchion-snap`.
 //!
-//! The metadata begins with the format: `stanchion-raftlog 1` for a [`DiskStorage`], and `stanchion-replica 1` for a [`Replica`]. A
-//! replica's entries end with the tag of their request. Its snapshot has the addresses, and the state is a [`stream`] in `snap/INDEX.snap.db`,
-//! which is durable first. The file `snap/lost` marks a log that contradicts that of the group.
+//! The metadata begins with the format: `stanchion-raftlog 1` for a [`DiskStorage`], and `stanchion-replica 2` for a [`Replica`]. A
+//! replica's entry has commands, each after its length, and ends with the tag of their proposal. Its snapshot has the addresses, and the state
+//! is a [`stream`] in `snap/INDEX.snap.db`, which is durable first. The file `snap/lost` marks a log that contradicts that of the group.
 //!
 //! # Modules
 //!

@@ -8,6 +8,7 @@ mod snapshots;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
+use bytes::Buf;
 use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
 use stanchion_raft::{self as raft, ConfChange, ConfState, Config, Entry, Message, MessageType, RawNode};
 
@@ -16,16 +17,14 @@ pub use self::service::{COMMAND_LEN_MAX, Failure, Refusal, Service, SnapshotWrit
 pub use self::snapshots::{Finished, Job, Snapshots};
 
 use self::members::Addresses;
-use self::requests::{Requests, Tag};
+use self::requests::{Requests, Tag, split_command};
 use crate::node::{failed, raw_node};
 use crate::{DiskStorage, Error, Options, Result};
 
 /// Beginning of the log's metadata. The node's ID in 8 little-endian bytes and the list of the first members follow.
-const FORMAT: &[u8] = b"stanchion-replica 1\n";
+const FORMAT: &[u8] = b"stanchion-replica 2\n";
 /// Election timeouts for which a request waits for a leader, and again for its result. They allow for a split vote.
 const TIMEOUT_ELECTIONS: u64 = 5;
-/// Bytes at which a batch of proposals ends. It is raft's default size of a message.
-const BATCH_LEN: usize = 1 << 20;
 
 /// Settings of a [`Replica`].
 #[derive(Clone, Debug)]
@@ -69,7 +68,7 @@ pub struct Replica<S: Service> {
     applied: u64,
     /// Term of the last applied entry, or of a later snapshot.
     applied_term: u64,
-    /// The entries behind it that raft has returned. Their changes of the members are in force.
+    /// The entries behind it that raft has returned, without the applied commands. Their changes of the members are in force.
     committed: VecDeque<Entry>,
     requests: Requests<S>,
     /// Appends that only commit the leader's own commands, by receiver. No follower waits for them, so they leave with the next message.
@@ -150,9 +149,8 @@ impl<S: Service> Replica<S> {
         if command.len() > COMMAND_LEN_MAX {
             return done(Err(Refusal::TooLarge(command.len()).into()));
         }
-        let entry = |tag: Tag| Entry::normal(tag.append_to(command));
         self.requests
-            .propose(entry, Box::new(|result| done(result.and_then(|it| it.ok_or(Failure::Unknown)))));
+            .propose(&command, Box::new(|result| done(result.and_then(|it| it.ok_or(Failure::Unknown)))));
     }
 
     /// Proposes a change of the members. `done` gets its result when this node has applied it.
@@ -170,7 +168,7 @@ impl<S: Service> Replica<S> {
         let id = self.raft.status().hard_state.commit;
         let change =
             |tag: Tag| ConfChange { id, change_type, node_id, context: tag.append_to(address).into() };
-        self.requests.propose(|tag| change(tag).to_entry(), Box::new(|result| done(result.map(drop))));
+        self.requests.change(|tag| change(tag).to_entry(), Box::new(|result| done(result.map(drop))));
     }
 
     /// Begins a linearizable read. `query` gets a state with all commands that were committed before this call.
@@ -233,7 +231,7 @@ impl<S: Service> Replica<S> {
         call(self).inspect(|_| self.is_stopped = false)
     }
 
-    /// Passes the waiting requests to raft, if this node has applied an entry of the current leader.
+    /// Passes the waiting reads and one entry to raft, if this node has applied an entry of the current leader.
     fn submit(&mut self) {
         if self.stored.get(&self.raft.id()).is_some_and(String::is_empty) {
             return self.requests.refuse(u64::MAX, &Refusal::Removed);
@@ -243,23 +241,11 @@ impl<S: Service> Replica<S> {
         }
         // The next tick repeats a request that is refused or lost.
         let _ = self.requests.ask().map(|context| self.raft.read_index(context));
-        while !self.requests.queued.is_empty() {
-            let (mut batch, mut len) = (Vec::new(), 0);
-            for mut entry in self.requests.queued.iter().map(|proposal| proposal.entry.clone()) {
-                // The review of a change must see the previous one, so a change ends its batch.
-                len += if entry.is_conf_change() { BATCH_LEN } else { entry.data.len() };
-                self.review(&mut entry);
-                batch.push(entry);
-                if len >= BATCH_LEN {
-                    break;
-                }
-            }
-            let count = batch.len();
-            match self.raft.propose_batch(batch).map_err(Refusal::Raft) {
-                Ok(()) => return self.requests.note_sent(count),
-                Err(why) => {
-                    self.requests.queued.drain(..count).for_each(|it| (it.done)(Err(why.clone().into())))
-                }
+        while let Some(mut entry) = self.requests.next_entry() {
+            self.review(&mut entry);
+            match self.raft.propose_batch(vec![entry]) {
+                Ok(()) => return self.requests.note_sent(Ok(())),
+                Err(error) => self.requests.note_sent(Err(Refusal::Raft(error))),
             }
         }
     }
@@ -336,21 +322,30 @@ impl<S: Service> Replica<S> {
         Ok(Entry { data: tag.with_verdict(&Ok(())).into(), ..entry })
     }
 
-    /// Applies committed entries, at least one, and serves the reads that have waited for them.
+    /// Applies committed commands, at least one, and serves the reads that have waited for them.
     fn apply(&mut self, has_time: impl Fn() -> bool) -> Result<()> {
-        let (Some(service), first) = (&mut self.service, self.applied + 1) else { return Ok(()) };
-        while let Some(entry) = self.committed.pop_front_if(|entry| entry.index == first || has_time()) {
+        let Some(service) = &mut self.service else { return Ok(()) };
+        while let Some(entry) = self.committed.front_mut() {
             if entry.term > self.applied_term {
                 self.requests.abandon(u64::MAX);
             }
-            if let Some((command, tag)) = Tag::split(&entry.data) {
-                let result = match tag.verdict() {
-                    Some(verdict) => verdict.map(|()| None),
-                    None => Ok(Some(service.apply(command).map_err(failed(entry.index))?)),
-                };
-                self.requests.complete(tag, result);
+            let (commands, tag) = Tag::split(&entry.data).unwrap_or_default();
+            let (result, rest) = match split_command(commands) {
+                Some((command, rest)) => {
+                    (Ok(Some(service.apply(command).map_err(failed(entry.index))?)), rest)
+                }
+                None => (tag.verdict().map(|()| None), &[][..]),
+            };
+            self.requests.complete(tag, result);
+            if rest.is_empty() {
+                (self.applied, self.applied_term) = (entry.index, entry.term);
+                self.committed.pop_front();
+            } else {
+                entry.data.advance(commands.len() - rest.len());
             }
-            (self.applied, self.applied_term) = (entry.index, entry.term);
+            if !has_time() {
+                break;
+            }
         }
         self.requests.serve_reads(service, self.applied);
         Ok(())

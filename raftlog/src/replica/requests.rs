@@ -1,10 +1,13 @@
 //! The requests that wait for their results, and the tags that identify them in the log.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque, btree_map::Entry::Occupied};
 
 use stanchion_raft::{Entry, ReadState};
 
 use crate::{Failure, Refusal, Service};
+
+/// Bytes at which an entry takes no further command. It is raft's default size of a message.
+const BATCH_LEN: usize = 1 << 20;
 
 /// The results that a leader appends in place of a change. Their positions are a part of the format.
 static VERDICTS: [Result<(), Refusal>; 7] = [
@@ -17,7 +20,7 @@ static VERDICTS: [Result<(), Refusal>; 7] = [
     Err(Refusal::LastVoter),
 ];
 
-/// The last 17 bytes of a command, or of the context of a change or read.
+/// The last 17 bytes of an entry, or of the context of a change or read.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tag {
     session: u64,
@@ -31,6 +34,8 @@ impl Tag {
         data.reserve_exact(17);
         data.extend_from_slice([self.session, self.number].map(u64::to_le_bytes).as_flattened());
         data.push(self.verdict);
+        // The cache of the log counts only the length.
+        data.shrink_to_fit();
         data
     }
 
@@ -40,8 +45,8 @@ impl Tag {
         Self { verdict, ..self }.append_to(Vec::new())
     }
 
-    pub(super) fn verdict(self) -> Option<Result<(), Refusal>> {
-        VERDICTS.get(usize::from(self.verdict)).cloned()
+    pub(super) fn verdict(self) -> Result<(), Refusal> {
+        VERDICTS.get(usize::from(self.verdict)).cloned().unwrap_or(Ok(()))
     }
 
     pub(super) fn split(data: &[u8]) -> Option<(&[u8], Self)> {
@@ -53,16 +58,31 @@ impl Tag {
     }
 }
 
+/// Returns the first command of an entry, and the others. Each follows its length in 4 little-endian bytes.
+pub(super) fn split_command(commands: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&len, rest) = commands.split_first_chunk()?;
+    rest.split_at_checked(u32::from_le_bytes(len) as usize)
+}
+
 /// Takes the result of a proposal. A change has no output.
 type Done<S> = Box<dyn FnOnce(Result<Option<<S as Service>::Output>, Failure>) + Send>;
 type Query<S> = Box<dyn FnOnce(Result<&S, Failure>) + Send>;
 
-pub(super) struct Proposal<S: Service> {
-    number: u64,
-    pub(super) entry: Entry,
-    pub(super) done: Done<S>,
+/// The requests of one entry: a change, or commands that have waited together. These share the work of raft and of the log.
+struct Proposal<S: Service> {
+    tag: Tag,
+    change: Option<Entry>,
+    commands: Vec<u8>,
+    /// The requests without a result, in order.
+    done: VecDeque<Done<S>>,
     /// The tick from which it is not passed to raft any more.
     deadline: u64,
+}
+
+impl<S: Service> Proposal<S> {
+    fn fail(self, failure: &Failure) {
+        self.done.into_iter().for_each(|done| done(Err(failure.clone())));
+    }
 }
 
 struct Read<S> {
@@ -80,7 +100,7 @@ pub(super) struct Requests<S: Service> {
     now: u64,
     timeout: u64,
     /// Proposals that wait for a leader.
-    pub(super) queued: VecDeque<Proposal<S>>,
+    queued: VecDeque<Proposal<S>>,
     /// Changes that the leader cannot accept yet. The next tick repeats them.
     deferred: Vec<(Proposal<S>, Refusal)>,
     /// Proposals that raft has accepted, by number, with the deadlines for their results.
@@ -97,10 +117,34 @@ impl<S: Service> Requests<S> {
         Self { tag, now, timeout, queued, deferred, sent, reads, asked }
     }
 
-    pub(super) fn propose(&mut self, entry: impl FnOnce(Tag) -> Entry, done: Done<S>) {
+    pub(super) fn propose(&mut self, command: &[u8], done: Done<S>) {
+        let deadline = self.now + self.timeout;
+        let proposal = match self.queued.back_mut() {
+            Some(it) if it.change.is_none() && it.deadline == deadline && it.commands.len() < BATCH_LEN => it,
+            _ => self.begin(),
+        };
+        proposal.commands.extend_from_slice(&(command.len() as u32).to_le_bytes());
+        proposal.commands.extend_from_slice(command);
+        proposal.done.push_back(done);
+    }
+
+    pub(super) fn change(&mut self, entry: impl FnOnce(Tag) -> Entry, done: Done<S>) {
+        let proposal = self.begin();
+        (proposal.change, proposal.done) = (Some(entry(proposal.tag)), [done].into());
+    }
+
+    /// Queues an empty proposal.
+    fn begin(&mut self) -> &mut Proposal<S> {
         self.tag.number += 1;
-        let (number, deadline) = (self.tag.number, self.now + self.timeout);
-        self.queued.push_back(Proposal { number, entry: entry(self.tag), done, deadline });
+        let (change, commands, done) = Default::default();
+        self.queued.push_back(Proposal {
+            tag: self.tag,
+            change,
+            commands,
+            done,
+            deadline: self.now + self.timeout,
+        });
+        self.queued.back_mut().expect("it was just queued")
     }
 
     pub(super) fn is_own(&self, entry: &Entry) -> bool {
@@ -108,20 +152,34 @@ impl<S: Service> Requests<S> {
             && Tag::split(&entry.data).is_some_and(|(_, tag)| tag.session == self.tag.session)
     }
 
-    pub(super) fn note_sent(&mut self, count: usize) {
-        self.sent.extend(self.queued.drain(..count).map(|it| (it.number, (it, self.now + self.timeout))));
+    /// Takes the entry of the oldest queued proposal. [`note_sent`](Self::note_sent) must follow.
+    pub(super) fn next_entry(&mut self) -> Option<Entry> {
+        let Proposal { tag, change, commands, .. } = self.queued.front_mut()?;
+        Some(change.clone().unwrap_or_else(|| Entry::normal(tag.append_to(std::mem::take(commands)))))
     }
 
-    /// Ends the proposal with this tag, if it waits on this node.
+    /// Notes whether raft has accepted that entry.
+    pub(super) fn note_sent(&mut self, result: Result<(), Refusal>) {
+        let Some(proposal) = self.queued.pop_front() else { return };
+        match result {
+            Ok(()) => drop(self.sent.insert(proposal.tag.number, (proposal, self.now + self.timeout))),
+            Err(why) => proposal.fail(&why.into()),
+        }
+    }
+
+    /// Ends the next request of the proposal with this tag, if it waits on this node.
     pub(super) fn complete(&mut self, tag: Tag, result: Result<Option<S::Output>, Refusal>) {
         if tag.session == self.tag.session
-            && let Some((proposal, _)) = self.sent.remove(&tag.number)
+            && let Occupied(mut sent) = self.sent.entry(tag.number)
         {
-            match result {
-                Err(why @ (Refusal::ChangeInProgress | Refusal::Lagging)) => {
-                    self.deferred.push((proposal, why))
-                }
-                result => (proposal.done)(result.map_err(Failure::Refused)),
+            if let Err(why @ (Refusal::ChangeInProgress | Refusal::Lagging)) = result {
+                return self.deferred.push((sent.remove().0, why));
+            }
+            if let Some(done) = sent.get_mut().0.done.pop_front() {
+                done(result.map_err(Failure::Refused));
+            }
+            if sent.get().0.done.is_empty() {
+                sent.remove();
             }
         }
     }
@@ -129,13 +187,13 @@ impl<S: Service> Requests<S> {
     /// Ends the sent proposals with a deadline up to `tick`.
     pub(super) fn abandon(&mut self, tick: u64) {
         let ended = self.sent.extract_if(.., |_, (_, deadline)| *deadline <= tick);
-        ended.for_each(|(_, (proposal, _))| (proposal.done)(Err(Failure::Unknown)));
+        ended.for_each(|(_, (proposal, _))| proposal.fail(&Failure::Unknown));
     }
 
     /// Refuses the reads and the queued proposals with a deadline up to `tick`.
     pub(super) fn refuse(&mut self, tick: u64, why: &Refusal) {
         while let Some(proposal) = self.queued.pop_front_if(|it| it.deadline <= tick) {
-            (proposal.done)(Err(why.clone().into()));
+            proposal.fail(&why.clone().into());
         }
         while let Some(read) = self.reads.pop_front_if(|it| it.deadline <= tick) {
             (read.query)(Err(why.clone().into()));
@@ -146,7 +204,7 @@ impl<S: Service> Requests<S> {
         (self.now, self.asked) = (self.now + 1, 0);
         for (proposal, why) in self.deferred.drain(..).rev() {
             match proposal.deadline <= self.now {
-                true => (proposal.done)(Err(why.into())),
+                true => proposal.fail(&why.into()),
                 false => self.queued.push_front(proposal),
             }
         }

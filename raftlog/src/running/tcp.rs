@@ -18,7 +18,7 @@ use stanchion_snap::stream::{Decoder, Encoder};
 use super::network::{Inbox, Network, admit};
 use super::reply::{Budget, Share};
 
-const PROTOCOL: &str = "stanchion-replica/1";
+const PROTOCOL: &str = "stanchion-replica/2";
 /// Maximum bytes of a greeting or an error, and of a message.
 const TEXT_LEN: usize = 1 << 16;
 const MESSAGE_LEN: usize = 2 * crate::COMMAND_LEN_MAX;

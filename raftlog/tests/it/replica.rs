@@ -201,6 +201,28 @@ fn each_member_returns_the_outputs_of_its_own_proposals() {
 }
 
 #[test]
+fn commands_that_wait_together_share_an_entry_up_to_its_limit() {
+    let (mut group, large) = (Group::new(), "x".repeat(1 << 20));
+    let before = group.at(2).replica.applied();
+    let slots = ["a", "", &large, "bb", ""].map(|command| group.begin_proposal(2, command));
+    let lens = [1, 1, large.len() + 1, large.len() + 3, large.len() + 3];
+    assert_eq!(slots.map(|slot| group.result(&slot)), lens.map(Ok));
+    assert_eq!(group.at(2).replica.applied(), before + 2);
+}
+
+#[test]
+fn a_partly_applied_entry_is_applied_once_after_a_power_cut() {
+    let mut group = Group::new();
+    group.at(1).is_slow = true;
+    let commands = Vec::from_iter((0..40).map(|number| format!("<{number:050}>")));
+    let slots = Vec::from_iter(commands.iter().map(|command| group.begin_proposal(1, command)));
+    group.ticks(3);
+    assert!(slots[0].get().is_some() && slots[39].get().is_none());
+    group.cut_power(1);
+    assert_eq!(group.read(1).unwrap(), commands.concat());
+}
+
+#[test]
 fn no_request_of_a_follower_waits_for_a_heartbeat() {
     let mut group = Group::new();
     let deliver = |group: &mut Group| (0..12).for_each(|turn| group.work(1 + turn % 3));

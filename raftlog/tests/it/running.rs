@@ -163,7 +163,7 @@ fn a_node_of_another_group_is_refused_and_the_status_says_so() {
 fn invalid_bytes_end_only_their_connection() {
     let (node, address) = start(1, &SimDisk::new(1), None);
     let frame = |bytes: &[u8]| [&(bytes.len() as u32).to_le_bytes(), bytes].concat();
-    let greeting = frame(format!("stanchion-replica/1 node 1 of 1={address}\n2=").as_bytes());
+    let greeting = frame(format!("stanchion-replica/2 node 1 of 1={address}\n2=").as_bytes());
     let after_greeting = |bytes: &[u8]| {
         let mut stream = Encoder::new(Vec::new(), 0);
         stream.write_all(&[&greeting, bytes].concat()).unwrap();
