@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use stanchion_raft::Message;
 
 use super::network::{Event, Network};
+use super::reply::Responder;
 use crate::{Error, Finished, Replica, Result, Service};
 
 /// Raft's defaults then give etcd's times: a heartbeat every 100 ms, and an election after 1 to 2 s.
@@ -18,9 +19,11 @@ const INPUTS_MAX: usize = 4096;
 
 type Call<S> = Box<dyn FnOnce(&mut Driver<S>) + Send>;
 
+/// An item of the node's queue. Proposals are the most frequent ones, so they have no box, and larger items have one.
 pub(super) enum Input<S: Service> {
+    Propose(Vec<u8>, Responder<S::Output>),
     Call(Call<S>),
-    Network(Event),
+    Network(Box<Event>),
     Finished(Box<Result<Finished<S>>>),
     Stop,
 }
@@ -43,8 +46,11 @@ impl<S: Service> Driver<S> {
                 if is_busy { Duration::ZERO } else { next_tick.saturating_duration_since(Instant::now()) };
             for input in inputs.recv_timeout(wait).into_iter().chain(inputs.try_iter().take(INPUTS_MAX)) {
                 match input {
+                    Input::Propose(command, reply) => {
+                        self.replica.propose(command, |result| reply.send(Ok(result)))
+                    }
                     Input::Call(call) => call(self),
-                    Input::Network(event) => self.take(event)?,
+                    Input::Network(event) => self.take(*event)?,
                     Input::Finished(result) => self.replica.finish(*result)?,
                     Input::Stop => return Ok(()),
                 }

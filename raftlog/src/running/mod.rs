@@ -69,7 +69,7 @@ impl<S: Service> Handle<S> {
         let (group, snapshots, events) =
             (replica.group().to_owned(), replica.snapshots().clone(), sender.clone());
         let (listed, budget) = (replica.listed().clone(), Budget::default());
-        let push = Arc::new(move |event| drop(events.send(Input::Network(event))));
+        let push = Arc::new(move |event| drop(events.send(Input::Network(Box::new(event)))));
         network.start(Inbox { id, group, listed, snapshots, budget, push }).map_err(Error::Start)?;
         let (addresses, errors, budget, end) = Default::default();
         let mut driver =
@@ -88,26 +88,24 @@ impl<S: Service> Handle<S> {
     /// Proposes a command. Its output follows when a majority has it on the disk, and this node has applied it.
     pub fn propose(&self, command: impl Into<Vec<u8>>) -> Reply<S::Output> {
         let command = command.into();
-        self.call(command.len(), CALLS_LEN, |node, reply| {
-            node.replica.propose(command, |result| reply.send(Ok(result)))
-        })
+        self.queue(command.len(), CALLS_LEN, |reply| Input::Propose(command, reply))
     }
 
     /// Reads linearizably. `query` runs on the node's thread, so it must be short and must not wait for the node. Its panic goes to the caller.
     pub fn read<T: Send + 'static>(&self, query: impl FnOnce(&S) -> T + Send + 'static) -> Reply<T> {
-        self.call(0, CALLS_LEN, |node, reply| {
+        self.call(CALLS_LEN, |node, reply| {
             node.replica.read(|state| reply.send(catch_unwind(AssertUnwindSafe(|| state.map(query)))));
         })
     }
 
     /// Changes the members. The result follows when this node has applied the change.
     pub fn change(&self, change: Change) -> Reply<()> {
-        self.call(0, CALLS_LEN, |node, reply| node.replica.change(change, |result| reply.send(Ok(result))))
+        self.call(CALLS_LEN, |node, reply| node.replica.change(change, |result| reply.send(Ok(result))))
     }
 
     /// Returns the node's status. It needs no leader, and has room when other calls are refused as busy.
     pub fn status(&self) -> Reply<Status> {
-        self.call(0, 2 * CALLS_LEN, |node, reply| {
+        self.call(2 * CALLS_LEN, |node, reply| {
             let (applied, raft) = (node.replica.applied(), node.replica.raft());
             let (leader, term) = (Some(raft.leader()).filter(|id| *id != 0), raft.term());
             let (snapshot, members) = (raft.storage().snapshot_metadata().index, raft.conf_state());
@@ -129,10 +127,13 @@ impl<S: Service> Handle<S> {
 
     fn call<T: Send + 'static>(
         &self,
-        len: usize,
         limit: usize,
         call: impl FnOnce(&mut Driver<S>, Responder<T>) + Send + 'static,
     ) -> Reply<T> {
+        self.queue(0, limit, |reply| Input::Call(Box::new(|node| call(node, reply))))
+    }
+
+    fn queue<T>(&self, len: usize, limit: usize, input: impl FnOnce(Responder<T>) -> Input<S>) -> Reply<T> {
         let (reply, mut responder) = Reply::new();
         responder.share = self.0.budget.take(len, limit);
         let refusal = match self.0.end.get() {
@@ -143,7 +144,7 @@ impl<S: Service> Handle<S> {
         };
         match refusal {
             Some(refusal) => responder.send(Ok(Err(refusal.into()))),
-            None => drop(self.0.sender.send(Input::Call(Box::new(|node| call(node, responder))))),
+            None => drop(self.0.sender.send(input(responder))),
         }
         reply
     }

@@ -21,7 +21,7 @@ pub struct Reply<T>(Slot<T>);
 impl<T> Reply<T> {
     pub(super) fn new() -> (Self, Responder<T>) {
         let slot = Slot::default();
-        (Self(slot.clone()), Responder { slot, result: None, share: None })
+        (Self(slot.clone()), Responder { slot: Some(slot), share: None })
     }
 
     /// Blocks until the call has its result.
@@ -59,22 +59,28 @@ impl Wake for Unpark {
 
 /// The node's side of a [`Reply`]. Dropping it without a result sends [`Failure::Unknown`].
 pub(super) struct Responder<T> {
-    slot: Slot<T>,
-    result: Option<thread::Result<Result<T, Failure>>>,
+    slot: Option<Slot<T>>,
     pub(super) share: Option<Share>,
 }
 
 impl<T> Responder<T> {
     pub(super) fn send(mut self, result: thread::Result<Result<T, Failure>>) {
-        (self.result, self.share) = (Some(result), None);
+        self.finish(result);
+    }
+
+    fn finish(&mut self, result: thread::Result<Result<T, Failure>>) {
+        let Some(slot) = self.slot.take() else { return };
+        self.share = None;
+        let (_, waker) = std::mem::replace(&mut *slot.lock(), (Some(result), None));
+        // The caller then frees the slot, on the thread that has allocated it.
+        drop(slot);
+        waker.into_iter().for_each(Waker::wake);
     }
 }
 
 impl<T> Drop for Responder<T> {
     fn drop(&mut self) {
-        let result = self.result.take().unwrap_or(Ok(Err(Failure::Unknown)));
-        let (_, waker) = std::mem::replace(&mut *self.slot.lock(), (Some(result), None));
-        waker.into_iter().for_each(Waker::wake);
+        self.finish(Ok(Err(Failure::Unknown)));
     }
 }
 
