@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
-use stanchion_raft::{ConfChange, RawNode, proto::is_local_thread, tracker::ProgressState};
+use stanchion_raft::{ConfChange, Entry, RawNode, proto::is_local_thread, tracker::ProgressState};
 
+use super::requests::Tag;
 use crate::{DiskStorage, Error, Refusal, Result};
 
 /// Addresses by ID. A removed member keeps an empty one, so that its ID is not used again.
@@ -51,8 +52,18 @@ pub(super) fn print(addresses: &Addresses) -> String {
     addresses.iter().map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
 }
 
+/// As the leader, replaces a change that is refused or unnecessary with its result. The proposer finds that in the log.
+pub(super) fn review(raft: &RawNode<DiskStorage>, addresses: &Addresses, entry: &mut Entry) {
+    if entry.is_conf_change() && raft.is_leader() {
+        let change = ConfChange::decode(entry.data.clone()).unwrap_or_default();
+        let Some((address, tag)) = Tag::split(&change.context) else { return *entry = Entry::default() };
+        let verdict = verdict(raft, addresses, &change, &String::from_utf8_lossy(address));
+        *entry = verdict.map_or(change.to_entry(), |verdict| Entry::normal(tag.with_verdict(&verdict)));
+    }
+}
+
 /// Decides about a change as the leader. Returns its result, or `None` if the change must be appended.
-pub(super) fn verdict(
+fn verdict(
     raft: &RawNode<DiskStorage>,
     addresses: &Addresses,
     &ConfChange { change_type: kind, node_id: id, id: needed, .. }: &ConfChange,

@@ -192,7 +192,7 @@ impl<S: Service> Replica<S> {
             self.snapshots.files.database(snapshot.metadata.index)?;
         }
         if message.msg_type == MessageType::Prop {
-            message.entries.iter_mut().for_each(|entry| self.review(entry));
+            message.entries.iter_mut().for_each(|entry| members::review(&self.raft, &self.stored, entry));
         }
         match self.raft.step(message) {
             Err(raft::Error::CommitBeyondLog { .. } | raft::Error::ConflictWithCommitted { .. }) => {
@@ -241,24 +241,10 @@ impl<S: Service> Replica<S> {
         }
         // The next tick repeats a request that is refused or lost.
         let _ = self.requests.ask().map(|context| self.raft.read_index(context));
-        while let Some(mut entry) = self.requests.next_entry() {
-            self.review(&mut entry);
-            match self.raft.propose_batch(vec![entry]) {
-                Ok(()) => return self.requests.note_sent(Ok(())),
-                Err(error) => self.requests.note_sent(Err(Refusal::Raft(error))),
-            }
-        }
-    }
-
-    /// As the leader, replaces a change that is refused or unnecessary with its result. The proposer finds that in the log.
-    fn review(&self, entry: &mut Entry) {
-        if entry.is_conf_change() && self.raft.is_leader() {
-            let change = ConfChange::decode(entry.data.clone()).unwrap_or_default();
-            let Some((address, tag)) = Tag::split(&change.context) else { return *entry = Entry::default() };
-            let verdict =
-                members::verdict(&self.raft, &self.stored, &change, &String::from_utf8_lossy(address));
-            *entry = verdict.map_or(change.to_entry(), |verdict| Entry::normal(tag.with_verdict(&verdict)));
-        }
+        self.requests.submit(|mut entry| {
+            members::review(&self.raft, &self.stored, &mut entry);
+            self.raft.propose_batch(vec![entry]).map_err(Refusal::Raft)
+        });
     }
 
     fn process_ready(&mut self, send: &mut impl FnMut(Message), has_time: impl Fn() -> bool) -> Result<()> {

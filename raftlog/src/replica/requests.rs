@@ -152,18 +152,14 @@ impl<S: Service> Requests<S> {
             && Tag::split(&entry.data).is_some_and(|(_, tag)| tag.session == self.tag.session)
     }
 
-    /// Takes the entry of the oldest queued proposal. [`note_sent`](Self::note_sent) must follow.
-    pub(super) fn next_entry(&mut self) -> Option<Entry> {
-        let Proposal { tag, change, commands, .. } = self.queued.front_mut()?;
-        Some(change.clone().unwrap_or_else(|| Entry::normal(tag.append_to(std::mem::take(commands)))))
-    }
-
-    /// Notes whether raft has accepted that entry.
-    pub(super) fn note_sent(&mut self, result: Result<(), Refusal>) {
-        let Some(proposal) = self.queued.pop_front() else { return };
-        match result {
-            Ok(()) => drop(self.sent.insert(proposal.tag.number, (proposal, self.now + self.timeout))),
-            Err(why) => proposal.fail(&why.into()),
+    /// Passes the entries of the queued proposals to `propose`, until it accepts one.
+    pub(super) fn submit(&mut self, mut propose: impl FnMut(Entry) -> Result<(), Refusal>) {
+        while let Some(mut proposal) = self.queued.pop_front() {
+            let (tag, commands) = (proposal.tag, std::mem::take(&mut proposal.commands));
+            match propose(proposal.change.clone().unwrap_or_else(|| Entry::normal(tag.append_to(commands)))) {
+                Ok(()) => return drop(self.sent.insert(tag.number, (proposal, self.now + self.timeout))),
+                Err(why) => proposal.fail(&why.into()),
+            }
         }
     }
 
