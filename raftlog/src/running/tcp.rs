@@ -1,4 +1,6 @@
-//! [`Tcp`]: one connection to each member for messages, and one for each snapshot.
+//! [`Tcp`]: two standing connections to each member for messages, and one for each snapshot.
+//!
+//! Entries have their own connection, so heartbeats and votes do not wait for them. No vote waits for a new connection either.
 //!
 //! The caller writes a [stream](crate::stream) of frames, each after its length in 4 little-endian bytes. The first frame is a greeting,
 //! an empty one is a ping, and the others are messages. The state of a snapshot follows its message. The receiver answers a greeting, a
@@ -12,7 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use stanchion_raft::{Message, WireForm};
+use stanchion_raft::{Message, MessageType, WireForm};
 use stanchion_snap::stream::{Decoder, Encoder};
 
 use super::network::{Inbox, Network, admit};
@@ -26,7 +28,7 @@ const MESSAGE_LEN: usize = 2 * crate::COMMAND_LEN_MAX;
 const PEERS_MAX: usize = 256;
 /// A connection fails after this time without progress. TCP alone would retry for minutes.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval of pings. A connection that is idle for so long is closed, because a restart of its peer would lose the next vote.
+/// Interval of pings. They find the restart of a peer, which would lose the next vote.
 const PING: Duration = Duration::from_secs(1);
 /// Pause after a failed connection.
 const RETRY: Duration = Duration::from_millis(50);
@@ -35,9 +37,13 @@ const RETRY: Duration = Duration::from_millis(50);
 pub struct Tcp {
     listener: Arc<TcpListener>,
     started: Option<(Arc<Peers>, JoinHandle<()>)>,
-    links: BTreeMap<u64, (mpsc::Sender<(Message, Share)>, Budget)>,
+    /// By member, and by whether they carry entries.
+    links: BTreeMap<(u64, bool), Link>,
     transfers: BTreeMap<u64, JoinHandle<()>>,
 }
+
+/// The queue of a connection.
+type Link = (mpsc::Sender<(Message, Share)>, Budget);
 
 /// The state that all threads of the network share.
 struct Peers {
@@ -55,6 +61,18 @@ impl Tcp {
         let named =
             |error: io::Error| io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"));
         TcpListener::bind(address).map(Self::from).map_err(named)
+    }
+
+    /// Returns a link, and starts its thread if it is new.
+    fn link(&mut self, to: u64, has_entries: bool) -> io::Result<&Link> {
+        let (peers, _) = self.started.as_ref().ok_or(io::ErrorKind::NotConnected)?;
+        if !self.links.contains_key(&(to, has_entries)) {
+            require(self.links.len() < PEERS_MAX, || "too many peers".into())?;
+            let (sender, queue) = mpsc::channel();
+            peers.spawn("raft-send", move |peers| peers.link(to, &queue))?;
+            self.links.insert((to, has_entries), (sender, Budget::default()));
+        }
+        Ok(&self.links[&(to, has_entries)])
     }
 }
 
@@ -81,8 +99,14 @@ impl Network for Tcp {
     }
 
     fn set_addresses(&mut self, addresses: &BTreeMap<u64, String>) {
-        self.links.retain(|id, _| addresses.contains_key(id));
-        self.started.iter().for_each(|(peers, _)| peers.addresses.lock().extend(addresses.clone()));
+        self.links.retain(|(id, _), _| addresses.contains_key(id));
+        let Some((peers, _)) = &self.started else { return };
+        peers.addresses.lock().extend(addresses.clone());
+        let own = peers.inbox.id;
+        for &to in addresses.keys().filter(|id| **id != own) {
+            // The next message repeats this, and reports the error.
+            let _ = [false, true].map(|has_entries| self.link(to, has_entries).is_ok());
+        }
     }
 
     fn send(&mut self, message: Message) -> io::Result<()> {
@@ -94,13 +118,8 @@ impl Network for Tcp {
             self.transfers.insert(to, peers.spawn("raft-transfer", run)?);
             return Ok(());
         }
-        if !self.links.contains_key(&to) {
-            let (sender, queue) = require(self.links.len() < PEERS_MAX, || "too many peers".into())
-                .map(|()| mpsc::channel())?;
-            peers.spawn("raft-send", move |peers| peers.link(to, &queue))?;
-            self.links.insert(to, (sender, Budget::default()));
-        }
-        let (sender, budget) = &self.links[&to];
+        let (sender, budget) =
+            self.link(to, matches!(message.msg_type, MessageType::App | MessageType::Prop))?;
         admit(budget, &message).and_then(|share| sender.send((message, share)).map_err(io::Error::other))
     }
 }
@@ -151,22 +170,29 @@ impl Peers {
 
     /// Sends the messages of `queue` until its sender is dropped.
     fn link(&self, to: u64, queue: &mpsc::Receiver<(Message, Share)>) {
-        while let Ok(first) = queue.recv() {
+        // The inner `None` means that a ping is due.
+        let wait = || match queue.recv_timeout(PING) {
+            Err(mpsc::RecvTimeoutError::Disconnected) => None,
+            item => Some(item.ok()),
+        };
+        while let Some(first) = wait() {
             let result = self.call(to).and_then(|(socket, mut output)| {
                 self.inbox.report(to, false, Ok(()));
                 let (mut next, mut pinged) = (Some(first), Instant::now());
                 write_frame(&mut output, &[])?;
-                while let Some((message, _share)) = next {
+                while let Some(item) = next {
                     if pinged.elapsed() >= PING {
                         // This is the answer to the previous ping, so a sound link does not wait.
                         output.flush().and_then(|()| read_answer(&socket))?;
                         write_frame(&mut output, &[])?;
                         pinged = Instant::now();
                     }
-                    write_frame(&mut output, &message.encode(WireForm::default()))?;
+                    if let Some((message, _share)) = item {
+                        write_frame(&mut output, &message.encode(WireForm::default()))?;
+                    }
                     next = match queue.try_recv() {
-                        Ok(item) => Some(item),
-                        Err(_) => output.flush().map(|()| queue.recv_timeout(PING).ok())?,
+                        Ok(item) => Some(Some(item)),
+                        Err(_) => output.flush().map(|()| wait())?,
                     };
                 }
                 // Closing a socket with unread bytes would discard its unsent ones.

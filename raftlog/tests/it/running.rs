@@ -160,6 +160,20 @@ fn a_node_of_another_group_is_refused_and_the_status_says_so() {
 }
 
 #[test]
+fn a_node_connects_twice_to_each_member_before_it_has_a_message() {
+    let member = TcpListener::bind("127.0.0.1:0").unwrap();
+    // This node is no member yet, so it sends nothing.
+    let _node = start(2, &SimDisk::new(2), Some(&member.local_addr().unwrap().to_string()));
+    member.set_nonblocking(true).unwrap();
+    let sockets = [(); 2].map(|()| eventually(|| member.accept().ok()).0);
+    for mut socket in &sockets {
+        socket.set_nonblocking(false).unwrap();
+        // It waits for the answer to its greeting, so the other connection is not its replacement.
+        assert!(socket.read(&mut [0; 1000]).unwrap() > 0);
+    }
+}
+
+#[test]
 fn invalid_bytes_end_only_their_connection() {
     let (node, address) = start(1, &SimDisk::new(1), None);
     let frame = |bytes: &[u8]| [&(bytes.len() as u32).to_le_bytes(), bytes].concat();
