@@ -1,6 +1,6 @@
 //! The addresses of the members, and the leader's rules for changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use stanchion_raft::ConfChangeType::{AddLearnerNode, AddNode, RemoveNode, UpdateNode};
 use stanchion_raft::{ConfChange, Entry, RawNode, proto::is_local_thread, tracker::ProgressState};
@@ -53,11 +53,16 @@ pub(super) fn print(addresses: &Addresses) -> String {
 }
 
 /// As the leader, replaces a change that is refused or unnecessary with its result. The proposer finds that in the log.
-pub(super) fn review(raft: &RawNode<DiskStorage>, addresses: &Addresses, entry: &mut Entry) {
+pub(super) fn review(
+    raft: &RawNode<DiskStorage>,
+    addresses: &Addresses,
+    restoring: &BTreeSet<u64>,
+    entry: &mut Entry,
+) {
     if entry.is_conf_change() && raft.is_leader() {
         let change = ConfChange::decode(entry.data.clone()).unwrap_or_default();
         let Some((address, tag)) = Tag::split(&change.context) else { return *entry = Entry::default() };
-        let verdict = verdict(raft, addresses, &change, &String::from_utf8_lossy(address));
+        let verdict = verdict(raft, addresses, restoring, &change, &String::from_utf8_lossy(address));
         *entry = verdict.map_or(change.to_entry(), |verdict| Entry::normal(tag.with_verdict(&verdict)));
     }
 }
@@ -66,6 +71,7 @@ pub(super) fn review(raft: &RawNode<DiskStorage>, addresses: &Addresses, entry: 
 fn verdict(
     raft: &RawNode<DiskStorage>,
     addresses: &Addresses,
+    restoring: &BTreeSet<u64>,
     &ConfChange { change_type: kind, node_id: id, id: needed, .. }: &ConfChange,
     address: &str,
 ) -> Option<Result<(), Refusal>> {
@@ -91,7 +97,7 @@ fn verdict(
         UpdateNode if voters == [id] => return None,
         UpdateNode => {}
         AddNode if voters.contains(&id) => return Some(Ok(())),
-        AddNode if !follows(id) => return refuse(Refusal::Lagging),
+        AddNode if !follows(id) || restoring.contains(&id) => return refuse(Refusal::Lagging),
         AddNode => voters.push(id),
     }
     let sound = voters.iter().filter(|voter| follows(**voter) && (kind, id) != (UpdateNode, **voter));

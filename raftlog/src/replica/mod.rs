@@ -5,7 +5,7 @@ mod requests;
 mod service;
 mod snapshots;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 
 use bytes::Buf;
@@ -23,6 +23,8 @@ use crate::{DiskStorage, Error, Options, Result};
 
 /// Beginning of the log's metadata. The node's ID in 8 little-endian bytes and the list of the first members follow.
 const FORMAT: &[u8] = b"stanchion-replica 2\n";
+/// The context of an acknowledgement from a node that restores a snapshot.
+const RESTORING: &[u8] = b"restoring";
 /// Election timeouts for which a request waits for a leader, and again for its result. They allow for a split vote.
 const TIMEOUT_ELECTIONS: u64 = 5;
 
@@ -73,6 +75,8 @@ pub struct Replica<S: Service> {
     requests: Requests<S>,
     /// Appends that only commit the leader's own commands, by receiver. No follower waits for them, so they leave with the next message.
     held: BTreeMap<u64, Message>,
+    /// The members that were restoring a snapshot at their last acknowledgement. They are not promoted before they can serve.
+    restoring: BTreeSet<u64>,
     group: String,
     /// The replicated addresses, and those of the settings.
     stored: Addresses,
@@ -125,6 +129,7 @@ impl<S: Service> Replica<S> {
             committed: VecDeque::new(),
             applied_term: snapshot.metadata.term,
             held: Default::default(),
+            restoring: BTreeSet::new(),
             group,
             stored: if snapshot.is_empty() { stored } else { members::parse(&snapshot.data, true)? },
             given,
@@ -192,7 +197,16 @@ impl<S: Service> Replica<S> {
             self.snapshots.files.database(snapshot.metadata.index)?;
         }
         if message.msg_type == MessageType::Prop {
-            message.entries.iter_mut().for_each(|entry| members::review(&self.raft, &self.stored, entry));
+            message
+                .entries
+                .iter_mut()
+                .for_each(|entry| members::review(&self.raft, &self.stored, &self.restoring, entry));
+        }
+        if message.msg_type == MessageType::AppResp && self.raft.peer(message.from).is_some() {
+            match message.context == RESTORING {
+                true => self.restoring.insert(message.from),
+                false => self.restoring.remove(&message.from),
+            };
         }
         match self.raft.step(message) {
             Err(raft::Error::CommitBeyondLog { .. } | raft::Error::ConflictWithCommitted { .. }) => {
@@ -242,7 +256,7 @@ impl<S: Service> Replica<S> {
         // The next tick repeats a request that is refused or lost.
         let _ = self.requests.ask().map(|context| self.raft.read_index(context));
         self.requests.submit(|mut entry| {
-            members::review(&self.raft, &self.stored, &mut entry);
+            members::review(&self.raft, &self.stored, &self.restoring, &mut entry);
             self.raft.propose_batch(vec![entry]).map_err(Refusal::Raft)
         });
     }
@@ -256,14 +270,12 @@ impl<S: Service> Replica<S> {
         self.committed.extend(ready.committed_entries.drain(..commands));
         self.apply(has_time)?;
         self.raft.storage_mut().save(&ready)?;
-        // A learner acknowledges nothing during a restore, so that it is not promoted before it can serve.
-        let is_silent =
-            self.is_restoring() && self.raft.peer(self.raft.id()).is_some_and(|own| own.is_learner);
-        ready
-            .messages_after_persist
-            .drain(..)
-            .filter(|it| !is_silent || it.msg_type != MessageType::AppResp)
-            .for_each(send);
+        for mut message in ready.messages_after_persist.drain(..) {
+            if message.msg_type == MessageType::AppResp && self.is_restoring() {
+                message.context = RESTORING.into();
+            }
+            send(message);
+        }
         if let Some(snapshot) = &ready.snapshot {
             (self.stored, self.applied_term) =
                 (members::parse(&snapshot.data, true)?, snapshot.metadata.term);

@@ -379,6 +379,21 @@ fn a_learner_is_promoted_only_after_its_restore_and_with_all_earlier_writes() {
 }
 
 #[test]
+fn a_learner_needs_one_snapshot_however_long_its_restore_takes() {
+    let mut group = Group::new();
+    group.fill();
+    group.at(4).delays_jobs = true;
+    group.change(1, add(4)).unwrap();
+    group.ticks(20);
+    let snapshot = |group: &mut Group| group.at(4).replica.raft().storage().snapshot_metadata().index;
+    let first = snapshot(&mut group);
+    (0..3).for_each(|_| group.fill());
+    assert!(first > 0 && snapshot(&mut group) == first);
+    group.at(4).delays_jobs = false;
+    assert_eq!(group.read(4).unwrap().len(), 240);
+}
+
+#[test]
 fn invalid_members_and_empty_or_foreign_directories_are_refused() {
     let (disk, plain) = (SimDisk::new(1), SimDisk::new(2));
     let open = |id, disk, members| Replica::open(settings(id, disk, members), 1, Text::default());
