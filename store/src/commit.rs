@@ -12,11 +12,12 @@ use std::sync::{Arc, OnceLock};
 use std::{io, mem};
 
 use parking_lot::MutexGuard;
-use stanchion_mvcc::{self as mvcc, Event, KeyRange, KeyValueRef, Put, ROW_OVERHEAD, WriteTxn};
+use stanchion_mvcc::{self as mvcc, Event, KeyRange, KeyValueRef, Put, WriteTxn};
 
 use crate::chores::Chores;
 use crate::deadlines::{Deadlines, Schedule};
 use crate::engine::Engine;
+use crate::space::Pages;
 use crate::{Error, Result};
 
 /// The last revision that a full disk has left, and the error of the later ones. Transactions share it until it is set.
@@ -43,8 +44,8 @@ pub(crate) struct Newest {
     pub(crate) deadlines: Deadlines,
     /// No later revision has deleted expired keys.
     pub(crate) last_expiry: i64,
-    /// Bytes of the rows that wait for a commit.
-    pending_bytes: u64,
+    /// The rows that wait for a commit.
+    pending: Pages,
     loss: Loss,
 }
 
@@ -53,17 +54,13 @@ impl Newest {
     pub(crate) fn end(&mut self, txn: WriteTxn<'_>) -> Ticket {
         let written = txn.end();
         written.events.iter().for_each(|event| self.deadlines.set(&event.key, event.lease));
-        self.pending_bytes += row_bytes(&written.events);
+        self.pending.add(&written.events);
         self.ticket(written.revision)
     }
 
     pub(crate) fn ticket(&self, revision: i64) -> Ticket {
         Ticket { revision, loss: self.loss.clone() }
     }
-}
-
-fn row_bytes(events: &[Event]) -> u64 {
-    events.iter().map(|event| (event.kv.len() + ROW_OVERHEAD) as u64).sum()
 }
 
 fn decode(row: &[u8]) -> Result<KeyValueRef<'_>> {
@@ -124,7 +121,7 @@ impl Engine {
     fn commit(&self, chores: &mut Chores) -> Result<()> {
         let mut newest = self.newest.lock();
         let (revision, schedule) = (self.file.revision(), newest.deadlines.schedule.clone());
-        let bytes = mem::take(&mut newest.pending_bytes);
+        let bytes = mem::take(&mut newest.pending).bytes;
         drop(newest);
         self.peak_keys.fetch_max(self.file.key_count(), Relaxed);
         chores.space.allocate(&self.file, bytes)?;
@@ -155,7 +152,9 @@ impl Engine {
 
     /// Commits a transaction that was rolled back. The inner error means that it does not fit; the outer one is final.
     fn commit_again(&self, chores: &mut Chores, newest: &mut Newest, events: &[Event]) -> Result<Result<()>> {
-        let bytes = row_bytes(events);
+        let mut pages = Pages::default();
+        pages.add(events);
+        let bytes = pages.bytes;
         let full = loop {
             let committed =
                 chores.space.allocate(&self.file, bytes).and_then(|()| self.repeat(newest, events));
@@ -184,7 +183,7 @@ impl Engine {
             changed.map_err(Error::of)?;
         }
         let revision = newest.end(txn).revision;
-        newest.pending_bytes = 0;
+        newest.pending = Pages::default();
         self.file.commit().map_err(Error::of)?;
         self.publish(revision, newest.deadlines.schedule.clone());
         Ok(())
@@ -208,7 +207,7 @@ impl Engine {
                 .deadlines
                 .set(&event.key, row.as_deref().map(decode).transpose()?.map_or(0, |kv| kv.lease));
         }
-        newest.pending_bytes = 0;
+        newest.pending = Pages::default();
         // A commit may have included transactions that ended after it had begun.
         self.publish(self.file.revision(), newest.deadlines.schedule.clone());
         Ok(events)

@@ -72,7 +72,7 @@ pub(crate) struct Progress {
 }
 
 impl Engine {
-    /// Opens or creates the file, and deletes the keys that have expired meanwhile if it can be written and has space.
+    /// Opens or creates the file. Deletes the expired keys and allocates the reserve, if it can be written and has space.
     pub(crate) fn open(path: &Path, options: Options) -> Result<Self> {
         check_owner(&options.disk, path)?;
         let read_only = options.is_read_only;
@@ -117,7 +117,9 @@ impl Engine {
             progress: Mutex::new(Progress { schedule, is_closed: read_only, ..Progress::default() }),
             changed: Condvar::new(),
         };
-        match engine.expire() {
+        // A copy has no reserve yet.
+        let reserve = |()| engine.chores.lock().space.allocate(&engine.file, 0);
+        match engine.expire().and_then(reserve) {
             Err(error) if !read_only && !error.is_no_space() => Err(error),
             _ => Ok(engine),
         }

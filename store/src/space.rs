@@ -6,21 +6,46 @@ use std::io;
 use std::sync::Arc;
 
 use stanchion_disk::File;
-use stanchion_mvcc as mvcc;
+use stanchion_mvcc::{self as mvcc, Event, ROW_OVERHEAD};
 
 use crate::{Error, Result};
 
 /// The file grows in multiples of this many bytes, because a commit that changes its length takes longer to sync.
 pub(crate) const STEP_BYTES: u64 = 64 << 10;
 
+/// Size of a page in bytes, and the part of it that rows fill before the next page begins.
+const PAGE_BYTES: u64 = 4096;
+const FILLED_BYTES: u64 = PAGE_BYTES / 10 * 9;
+
+/// The pages that new rows take. The file keeps rows in the order of their arrival, and a large one has pages of its own.
+#[derive(Debug, Default)]
+pub(crate) struct Pages {
+    pub(crate) bytes: u64,
+    /// Bytes of further rows that the last page takes.
+    room: u64,
+}
+
+impl Pages {
+    pub(crate) fn add(&mut self, events: &[Event]) {
+        for len in events.iter().map(|event| (event.kv.len() + ROW_OVERHEAD) as u64) {
+            if len > self.room {
+                // The header of a page is smaller than that of a row.
+                self.bytes += (len + ROW_OVERHEAD as u64).next_multiple_of(PAGE_BYTES);
+                self.room = FILLED_BYTES;
+            }
+            self.room = self.room.saturating_sub(len);
+        }
+    }
+}
+
 /// Size of the reserve in bytes.
 pub(crate) fn reserve(file: &mvcc::Store) -> u64 {
     (file.size_in_use() / 32).clamp(256 << 10, 16 << 20)
 }
 
-/// The free bytes that a commit of rows with `bytes` needs. It fills its pages only partly, and leaves the reserve.
+/// The free bytes that a commit needs for [`Pages`] of `bytes`. It also writes branches and checksums, and leaves the reserve.
 pub(crate) fn needed(file: &mvcc::Store, bytes: u64) -> u64 {
-    bytes + bytes / 8 + reserve(file)
+    bytes + bytes / 16 + reserve(file)
 }
 
 /// Allocates space for the file. No commit or shrink step may run during a call.
@@ -36,7 +61,7 @@ impl Space {
         Self { handle, allocated: file.size() }
     }
 
-    /// Allocates the reserve and the space for `bytes` of new rows, unless the file has enough free pages.
+    /// Allocates the reserve and the space for `bytes` of new [`Pages`], unless the file has enough free pages.
     pub(crate) fn allocate(&mut self, file: &mvcc::Store, bytes: u64) -> Result<()> {
         let wanted = (file.size_in_use() + needed(file, bytes)).next_multiple_of(STEP_BYTES);
         self.allocated = self.allocated.max(file.size());

@@ -99,6 +99,29 @@ fn deletions_and_expiries_free_a_disk_that_the_store_has_filled() {
 }
 
 #[test]
+fn the_reserve_outlasts_a_batch_of_any_values_and_a_copy() {
+    for lens in [[150; 2], [1000; 2], [1400; 2], [1900; 2], [2100; 2], [4100; 2], [10, 4100], [1000, 3000]] {
+        for is_copied in [false, true] {
+            let disk = SimDisk::new(1);
+            let options = Clock::default().options(&disk);
+            let mut store = Store::open_with("db", options.clone()).unwrap();
+            store
+                .update(|txn| {
+                    (0..1000).try_for_each(|n: usize| txn.put(n.to_be_bytes(), vec![1; lens[n % 2]]))
+                })
+                .unwrap();
+            if is_copied {
+                store.copy_to("copy").unwrap();
+                store = Store::open_with("copy", options).unwrap();
+            }
+            limit(&disk, disk.used_bytes());
+            let deleted = store.update(|txn| txn.delete_range(..));
+            assert_eq!(deleted.map_err(|error| error.to_string()), Ok(1000), "{lens:?}, copied: {is_copied}");
+        }
+    }
+}
+
+#[test]
 fn a_copy_with_expired_keys_opens_on_a_full_disk() {
     let (disk, clock) = (SimDisk::new(1), Clock::default());
     let store = Store::open_with("db", clock.options(&disk)).unwrap();
