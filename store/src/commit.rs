@@ -197,9 +197,12 @@ impl Engine {
         }
     }
 
-    /// Returns to the state of the file, and returns the discarded changes. Fails with `cause` if that was a failed sync.
+    /// Returns to the state of the file, and returns the discarded changes. Fails if `cause` was a failed sync.
     fn roll_back(&self, newest: &mut Newest, cause: &Error) -> Result<Vec<Event>> {
-        let refused = |error: mvcc::Error| if error.is_damage() { Error::of(error) } else { cause.clone() };
+        // Callers take the kind of a full disk for a write without effect, so a failed sync gets another one.
+        let unknown =
+            || Error::io("the result of a commit is unknown".to_owned(), io::Error::other(cause.clone()));
+        let refused = |error: mvcc::Error| if error.is_damage() { Error::of(error) } else { unknown() };
         let events = self.file.roll_back().map_err(refused)?;
         for event in &events {
             let row = self.file.get(&event.key, 0).map_err(Error::of)?;
@@ -211,5 +214,28 @@ impl Engine {
         // A commit may have included transactions that ended after it had begun.
         self.publish(self.file.revision(), newest.deadlines.schedule.clone());
         Ok(events)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use stanchion_disk::{Faults, SimDisk};
+
+    use super::*;
+    use crate::{Options, Transaction};
+
+    #[test]
+    fn a_sync_that_lacks_space_does_not_look_like_a_write_without_effect() {
+        let disk = SimDisk::new(1);
+        let engine = Engine::open(Path::new("db"), Options::default().disk(Arc::new(disk.clone()))).unwrap();
+        disk.set_faults(Faults { sync_error: 1.0, ..Faults::default() });
+        let mut txn = Transaction::begin(&engine).unwrap();
+        txn.put("k", "v").and_then(|()| txn.commit()).unwrap_err();
+        // The simulated disk fails its syncs with another kind.
+        let cause = Error::io("cannot sync".to_owned(), io::ErrorKind::StorageFull.into());
+        let error = engine.roll_back(&mut engine.newest.lock(), &cause).unwrap_err();
+        assert!(!error.is_no_space() && error.to_string().contains("cannot sync"), "{error}");
     }
 }

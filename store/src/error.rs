@@ -71,7 +71,7 @@ pub enum Error {
     Damaged(Cause),
     /// An operation on a file has failed; [`io_kind`](Self::io_kind) tells how. A write that has found no space had no effect,
     /// and later ones can succeed. Any other failed write, and any failed sync, [stops](Self::Stopped) the store. The changes of
-    /// that commit may or may not exist after the next start.
+    /// that commit may or may not exist after the next start, and the kind is not that of a full disk.
     #[error(transparent)]
     Io(Cause),
     /// The store refuses writes after this earlier error. They had no effect.

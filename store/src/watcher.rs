@@ -104,7 +104,7 @@ impl Watcher {
     /// Awaits the next event, with any runtime and without a thread. Dropping the future loses no event.
     ///
     /// # Errors
-    /// Those of [`recv`](Self::recv).
+    /// Those of [`recv`](Self::recv), except [`Error::TransactionOpen`].
     pub async fn recv_async(&mut self) -> Result<Event> {
         poll_fn(|cx| self.poll_recv(cx)).await
     }
