@@ -75,8 +75,12 @@ async fn requests_of_every_kind_are_answered() {
     let port = ports(1)[0];
     let options =
         Options::new([format!("127.0.0.1:{port}")]).unwrap().request_timeout(Duration::from_millis(300));
-    let unreachable = Client::with_options(options).unwrap().put("k", "v").await.unwrap_err();
-    assert!(!unreachable.may_have_happened(), "{unreachable}");
+    let client = Client::with_options(options).unwrap();
+    // On a busy machine, the time can end within an attempt. Its result is then unknown.
+    let unreachable = eventually("a certain failure", async || {
+        Some(client.put("k", "v").await.unwrap_err()).filter(|error| !error.may_have_happened())
+    })
+    .await;
     assert!(unreachable.to_string().contains(&port.to_string()), "{unreachable}");
 }
 

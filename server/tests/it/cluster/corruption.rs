@@ -309,9 +309,14 @@ async fn a_changed_leader_is_named_and_no_sound_member_is_removed() {
         ctl(sound, "doctor").1.contains(&named).then_some(())
     })
     .await;
-    let (is_done, text) =
-        ctl(sound, &format!("member replace {} --name=new --peer-urls=http://127.0.0.1:1", sound.name));
-    assert!(!is_done && text.contains(&format!("the data of m{victim} differs")), "{text}");
+    // The refusal names no member if one has answered the comparison too late.
+    eventually("the refusal with a name", async || {
+        let replace = format!("member replace {} --name=new --peer-urls=http://127.0.0.1:1", sound.name);
+        let (is_done, text) = ctl(sound, &replace);
+        assert!(!is_done && text.contains("differs"), "{text}");
+        text.contains(&format!("the data of m{victim} differs")).then_some(())
+    })
+    .await;
 
     // The changed member gives the leadership away, maybe before its next check.
     eventually("the check of the changed leader", async || {

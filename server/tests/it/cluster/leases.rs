@@ -140,9 +140,16 @@ async fn thousands_of_renewals_pass_one_that_waits() {
         let before = renewed();
         renewals.send(7);
         (0..COUNT).for_each(|_| renewals.send(id));
-        let waiting = tokio::time::timeout(Duration::from_secs(1), renewals.next()).await;
-        assert!(waiting.is_err(), "only a quorum knows that a lease does not exist: {waiting:?}");
-        let passed = renewed() - before;
+        let mut passed = 0;
+        // The leader renews for half an election timeout after its last contact with the follower.
+        for _ in 0..25 {
+            let waiting = tokio::time::timeout(Duration::from_secs(1), renewals.next()).await;
+            assert!(waiting.is_err(), "only a quorum knows that a lease does not exist: {waiting:?}");
+            passed = renewed() - before;
+            if passed as usize == COUNT {
+                break;
+            }
+        }
         signal(follower, Signal::CONT);
         assert_eq!(renewals.next().await.unwrap(), (7, 0));
         for _ in 0..COUNT {

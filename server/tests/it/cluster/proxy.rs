@@ -427,7 +427,15 @@ async fn an_outage_needs_all_members_and_has_a_cause() {
         let mut watches = Watches::open(&client).await;
         // The proxy itself refuses this revision.
         watches.create("k", -1);
-        assert!(watches.next().await.created);
+        // A search that takes three election timeouts ends the stream.
+        assert!(
+            tokio::time::timeout(SOON, watches.0.next::<pb::WatchResponse>())
+                .await
+                .unwrap()
+                .ok()?
+                .unwrap()
+                .created
+        );
         (metric(address(&sound[0]), "/metrics", "etcd_debugging_mvcc_watcher_total") > 0).then_some(())
     })
     .await;
