@@ -42,7 +42,7 @@ pub(crate) struct CallInfo<'a> {
 }
 
 impl CallInfo<'_> {
-    fn needs_leader(&self) -> bool {
+    pub(super) fn needs_leader(&self) -> bool {
         self.metadata.get(HAS_LEADER).is_some_and(|value| value == "true")
     }
 
@@ -183,12 +183,9 @@ impl Front {
         })
     }
 
-    /// Resolves after three consecutive checks without a leader, one election timeout apart. Never resolves
-    /// for a call that needs no leader. With a relay, the leader of the substitute counts too.
-    pub(crate) async fn leader_lost(&self, call: &Call) {
-        if !call.needs_leader {
-            return std::future::pending().await;
-        }
+    /// Resolves after three consecutive checks without a leader, one election timeout apart. With a relay, the leader of the
+    /// substitute counts too.
+    pub(super) async fn leader_lost(&self) {
         let mut checks = interval(self.limits.election_timeout);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         checks.tick().await;

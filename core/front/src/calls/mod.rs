@@ -21,10 +21,11 @@ pub(crate) mod upload;
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use prost::Message;
 use stanchion_api::etcdserverpb::ResponseHeader;
 use tokio::task::JoinSet;
@@ -40,10 +41,11 @@ use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
+use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Permit, Prefix, Requester, micros};
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::flows::Usage;
-use stanchion_member::refusal::{DEADLINE, PERMISSION_DENIED, RpcError, STOPPED};
+use stanchion_member::refusal::{DEADLINE, NO_LEADER, PERMISSION_DENIED, RpcError, STOPPED};
 use stanchion_member::{Encoded, Responses, Upstream};
 use stanchion_observe::audit::{Effect, Pending};
 use stanchion_observe::metrics::Method;
@@ -295,9 +297,10 @@ pub(crate) async fn server_stream(
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.received(request.bytes().len());
+    let end = route.is_endless.then(|| End::of(&front, &call_info));
     if let Some(upstream) = front.upstream_of(route) {
         let opened = upstream.stream(call_info.forwarded(route.path, request.bytes())).await;
-        return answers(counted, route, opened.map(forwarded), true);
+        return answers(counted, end, opened.map(forwarded), true);
     }
     let opened = async {
         let admitted = front.admit_recorded(call_info, route, "stream", request.message(), &mut counted.line);
@@ -306,7 +309,7 @@ pub(crate) async fn server_stream(
         counted.serve(route, call, request).await
     };
     let opened = opened.await;
-    answers(counted, route, opened, true)
+    answers(counted, end, opened, true)
 }
 
 /// Serves a call with a stream of requests and a stream of responses.
@@ -326,34 +329,25 @@ pub(crate) async fn both_stream<Req: 'static>(
         requests,
         _token: keep_token(&front, route, &call_info),
     };
+    let end = Some(End::of(&front, &call_info));
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
     let opened = match admitted.await {
         Ok(call) => counted.traced(serve(front, call, Box::pin(received))).await,
         Err(refusal) => Err(refusal),
     };
     // A watch counts its events under their prefixes.
-    answers(counted, route, opened, false)
+    answers(counted, end, opened, false)
 }
 
 fn answers(
     mut counted: Counted,
-    route: Route,
+    end: Option<End>,
     opened: Result<Outbound<()>, RpcError>,
     counts_responses: bool,
 ) -> Result<Outbound<()>, Status> {
     counted.count(Instant::now());
     match opened {
-        Ok(answers) => {
-            // Without this adapter, a poll may return before it has stored the waker.
-            let stopped = route.is_endless.then(|| Box::pin(unconstrained(counted.front.stopping())) as _);
-            Ok(Box::pin(Answers {
-                counted,
-                answers,
-                counts_responses,
-                stopped,
-                waker: Waker::noop().clone(),
-            }))
-        }
+        Ok(answers) => Ok(Box::pin(Answers { counted, answers, counts_responses, end })),
         Err(refusal) => {
             counted.fail(refusal.code, &refusal.message);
             Err(refusal.into())
@@ -393,25 +387,39 @@ impl<Req> Stream for Received<Req> {
     }
 }
 
-/// Stream of responses that updates the metrics. One without an end of its own ends when the member stops.
+/// Stream of responses that updates the metrics.
 struct Answers {
     counted: Counted,
     answers: Outbound<()>,
     /// Whether the table of flows gets each response.
     counts_responses: bool,
-    stopped: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
-    /// The waker that `stopped` has.
-    waker: Waker,
+    end: Option<End>,
 }
 
-impl Answers {
-    fn is_stopped(&mut self, context: &mut Context<'_>) -> bool {
-        // Polling the future for each response would take longer than these comparisons.
-        if self.waker.will_wake(context.waker()) && !*self.counted.front.is_stopping.borrow() {
-            return false;
-        }
-        self.waker.clone_from(context.waker());
-        self.stopped.take_if(|stopped| stopped.as_mut().poll(context).is_ready()).is_some()
+/// Ends a stream without an end of its own: when the member stops, or lacks a leader that the call requires.
+struct End {
+    reason: Pin<Box<dyn Future<Output = RpcError> + Send>>,
+    task: Arc<AtomicWaker>,
+    /// Polling `reason` for each response would take longer than this check.
+    woken: WakeFlag,
+}
+
+impl End {
+    fn of(front: &Arc<Front>, call_info: &CallInfo<'_>) -> End {
+        let (front, needs_leader, task) = (front.clone(), call_info.needs_leader(), Arc::default());
+        // Without this adapter, a poll may return before it has stored the waker.
+        let reason = Box::pin(unconstrained(async move {
+            tokio::select! {
+                () = front.stopping() => STOPPED,
+                () = front.leader_lost(), if needs_leader => NO_LEADER,
+            }
+        }));
+        End { reason, woken: WakeFlag::new(&task), task }
+    }
+
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<RpcError> {
+        self.task.register(context.waker());
+        if self.woken.take() { self.reason.as_mut().poll(&mut self.woken.context()) } else { Poll::Pending }
     }
 }
 
@@ -420,9 +428,11 @@ impl Stream for Answers {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut next = self.answers.as_mut().poll_next(context);
-        if next.is_pending() && self.is_stopped(context) {
+        if next.is_pending()
+            && let Some(Poll::Ready(reason)) = self.end.as_mut().map(|end| end.poll(context))
+        {
             self.answers = Box::pin(tokio_stream::empty());
-            next = Poll::Ready(Some(Err(STOPPED.into())));
+            next = Poll::Ready(Some(Err(reason.into())));
         }
         match &next {
             Poll::Ready(Some(Ok(answer))) => {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
-use futures_util::StreamExt as _;
-use futures_util::stream::unfold;
+use futures_util::stream::try_unfold;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use prost::encoding::int64;
 use stanchion_api::raft_request::RequestKind;
 use stanchion_api::{etcdserverpb as pb, quota};
@@ -16,7 +16,7 @@ use crate::calls::forward::renewals::{RENEWALS_MAX, RenewalRelay};
 use crate::services::proposed;
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::Encoded;
-use stanchion_member::refusal::{NO_LEADER, RpcError};
+use stanchion_member::refusal::RpcError;
 
 const ID_FIELD: u32 = 2;
 
@@ -79,8 +79,6 @@ pub(crate) async fn keep_alive(
     call: Call,
     requests: Inbound<pb::LeaseKeepAliveRequest>,
 ) -> Result<Outbound<pb::LeaseKeepAliveResponse>, RpcError> {
-    let (looking, asked) = (front.clone(), call.clone());
-    let leader_lost = Box::pin(async move { looking.leader_lost(&asked).await });
     let call_span = trace::current();
     let relay = Arc::new(RenewalRelay::default());
     let renewals = requests.map(move |request| {
@@ -98,14 +96,9 @@ pub(crate) async fn keep_alive(
         }
     });
     // The connection polls the stream, so that no other task is woken. The stream ends after the first error.
-    Ok(Box::pin(unfold(Some((renewals.buffered(RENEWALS_MAX), leader_lost)), |state| async move {
-        let (mut responses, mut leader_lost) = state?;
-        let response = tokio::select! {
-            () = &mut leader_lost => Err(NO_LEADER.into()),
-            response = responses.next() => response?,
-        };
-        let state = response.is_ok().then_some((responses, leader_lost));
-        Some((response, state))
+    let responses = renewals.buffered(RENEWALS_MAX);
+    Ok(Box::pin(try_unfold(responses, |mut rest| async move {
+        Ok(rest.try_next().await?.map(|response| (response, rest)))
     })))
 }
 

@@ -27,7 +27,7 @@ use crate::services::confirmation::HeldConfirmation;
 use crate::services::fan_out::Keys;
 use crate::services::watch_output::{Cut, Item, Pace, Parts, joined, key_of, revision_of};
 use crate::{Front, Inbound, Outbound};
-use stanchion_member::refusal::{COMPACTED, NO_LEADER, RpcError, STOPPED};
+use stanchion_member::refusal::{COMPACTED, RpcError, STOPPED};
 use stanchion_member::{
     Answer, Caller, Deliveries, Encoded, NO_WATCHER, NewWatcher, WatchClient, WatchControl, WatchDelivery,
 };
@@ -81,7 +81,6 @@ struct Session {
     /// The watchers that read history. Their next progress only marks its end. The client has not asked for it.
     replaying: BTreeSet<i64>,
     output: VecDeque<Item>,
-    leader_lost: Pin<Box<dyn Future<Output = ()> + Send>>,
     ticks: Interval,
     /// The client is the relay of another member. Each tick notifies all its watchers.
     serves_relay: bool,
@@ -159,7 +158,6 @@ impl Session {
         let every = if serves_relay { front.limits.election_timeout } else { progress_interval(&front) };
         let mut ticks = interval_at(tokio::time::Instant::now() + every, every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let checking = front.clone();
         let task = Arc::default();
         let relay = Relay::new(&front, &call, &task);
         Ok(Session {
@@ -177,7 +175,6 @@ impl Session {
             confirmation: HeldConfirmation::new(),
             replaying: BTreeSet::new(),
             output: VecDeque::new(),
-            leader_lost: Box::pin(async move { checking.leader_lost(&call).await }),
             ticks,
             serves_relay,
             owes_progress: false,
@@ -271,10 +268,6 @@ impl Session {
 
     fn take_others(&mut self, context: &mut Context<'_>) -> bool {
         self.for_others.take();
-        if self.leader_lost.as_mut().poll(&mut self.for_others.context()).is_ready() {
-            self.end(NO_LEADER);
-            return true;
-        }
         let has_request = self.take_request(context);
         let has_tick = self.ticks.poll_tick(&mut self.for_others.context()).is_ready();
         if has_tick && !self.front.is_below_floor() {

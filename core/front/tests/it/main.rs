@@ -141,6 +141,19 @@ async fn refusals_have_etcds_code_and_text() {
 }
 
 #[tokio::test]
+async fn each_endless_stream_that_requires_a_leader_ends_without_one() {
+    let election_timeout = std::time::Duration::from_millis(10);
+    let server = start_with(Limits { election_timeout, ..Limits::default() }).await;
+    let mut request = tonic::Request::new(el::LeaderRequest { name: "e".into() });
+    request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+    let mut client = el::election_client::ElectionClient::new(server.channel.clone());
+    let mut leaders = client.observe(request).await.unwrap().into_inner();
+    server.fake.0.lock().unwrap().standing.leader = 0;
+    let ended = leaders.message().await.unwrap_err();
+    assert_eq!((ended.code(), ended.message()), (Code::Unavailable, "etcdserver: no leader"));
+}
+
+#[tokio::test]
 async fn metadata_can_require_a_leader_and_learners_refuse_most_calls() {
     let server = start().await;
     server.fake.0.lock().unwrap().standing.leader = 0;
