@@ -45,9 +45,9 @@ const ELECTION_NO_LEADER: RpcError = RpcError::fixed(Code::Unknown, "election: n
 const ELECTION_NOT_LEADER: RpcError = RpcError::fixed(Code::Unknown, "election: not leader");
 const LEADER_MISSING: RpcError = RpcError::fixed(Code::Unknown, "\"leader\" field must be provided");
 
-/// Replaces the code of an inner error by `Unknown` and keeps its message.
+/// Replaces the code of an inner error by `Unknown` and keeps its message. A stop is no such error: etcd closes the connection then.
 fn inner(refusal: RpcError) -> RpcError {
-    RpcError { code: Code::Unknown, ..refusal }
+    if refusal == STOPPED { refusal } else { RpcError { code: Code::Unknown, ..refusal } }
 }
 
 pub(crate) async fn lock(
@@ -423,7 +423,7 @@ impl Changes {
     async fn next(&mut self) -> Result<Option<Vec<Event>>, RpcError> {
         loop {
             match poll_fn(|context| self.poll_delivery(context)).await {
-                None => return Err(inner(STOPPED)),
+                None => return Err(STOPPED),
                 Some(WatchDelivery::Compacted { .. }) => return Ok(None),
                 Some(
                     WatchDelivery::Progress { .. }
@@ -436,5 +436,17 @@ impl Changes {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use stanchion_member::refusal::TIMEOUT;
+
+    use super::*;
+
+    #[test]
+    fn only_a_stop_keeps_its_code() {
+        assert_eq!([STOPPED, TIMEOUT].map(|error| inner(error).code), [Code::Unavailable, Code::Unknown]);
     }
 }
