@@ -148,8 +148,8 @@ impl Peers {
         self.transport.has_etcd()
     }
 
-    /// Discards the undelivered proposals, except those for the member `spared`. Call it before their calls fail early: a write
-    /// that TCP delivers after a cut would undo the next one of its client.
+    /// Discards the undelivered proposals, except those for the member `spared`. Call it before their calls fail early, or later writes
+    /// take another way: a write that TCP delivers after a cut would undo the next one of its client.
     pub(crate) fn discard_proposals(&self, spared: u64) {
         for id in self.transport.peer_ids().into_iter().filter(|id| *id != spared) {
             self.transport.discard_proposals(id);

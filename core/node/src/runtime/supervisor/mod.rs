@@ -9,6 +9,7 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use stanchion_member::condition::Sickness;
 use stanchion_member::refusal;
 use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::supervisor::{
@@ -179,6 +180,14 @@ impl Driver {
                 Some(revision) => self.member.watch.cancel_streams(revision),
                 None => self.member.watch.interrupt_streams(),
             }
+        }
+        // Forwarded writes would overtake the proposals that wait in the socket to the former leader.
+        let forwards = |condition: &Condition| {
+            condition.sickness == Some(Sickness::CutOff)
+                && condition.diversion.is_some_and(|it| it.substitute.is_some())
+        };
+        if forwards(condition) && !forwards(&self.member.shared.supervision.conditions.borrow()) {
+            self.member.peers.discard_proposals(0);
         }
         if self.member.shared.supervision.is_stalled() {
             self.member.shared.waiters.fail_before(Instant::now(), &refusal::TIMEOUT);
