@@ -42,7 +42,7 @@ struct Remote {
 }
 
 impl RenewalRelay {
-    /// Renews a lease here, and also at the substitute while this member is blocked. Returns its TTL.
+    /// Renews a lease here, and also at the substitute while this member is blocked or not ready. Returns its TTL.
     pub(crate) async fn renew(
         self: Arc<Self>,
         front: Arc<Front>,
@@ -52,10 +52,11 @@ impl RenewalRelay {
         let (forwarding, election) = (&front.forwarding, front.limits.election_timeout);
         let applies = forwarding.applies_to(&call.requester.origin);
         let substitute = |policy: Policy| policy.relays_from(Class::Renewal).filter(|_| applies);
-        let while_blocked = |policy: Policy| substitute(policy).filter(|_| policy.is_blocked);
+        let while_unable =
+            |policy: Policy| substitute(policy).filter(|_| policy.is_blocked || policy.is_unready);
         let here = async {
             // Otherwise the renewals would fill the queue of an applier that hangs.
-            if while_blocked(forwarding.policy()).is_some() {
+            if while_unable(forwarding.policy()).is_some() {
                 sleep(election / 3).await;
             }
             forwarding.until(|policy| !policy.suspends_renewals()).await;
@@ -76,7 +77,7 @@ impl RenewalRelay {
         };
         let there = async {
             loop {
-                match self.send(&front, &call, forwarding.find(while_blocked).await, id).await {
+                match self.send(&front, &call, forwarding.find(while_unable).await, id).await {
                     Ok(ttl) => return Ok(ttl),
                     Err(_) => sleep(election / 2).await,
                 }
