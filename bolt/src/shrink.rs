@@ -174,7 +174,16 @@ impl Db {
     /// # Errors
     /// Those of [`Db::begin_write`] and [`WriteTx::commit`]. The contents are unchanged.
     pub fn shrink_step(&self, max_pages: u64) -> Result<ShrinkReport> {
-        self.begin_write()?.shrink(max_pages.clamp(MIN_STEP, u32::MAX.into()))
+        self.shrink_step_above(max_pages, 0)
+    }
+
+    /// Performs a [shrink step](Self::shrink_step) that does not truncate the file below `min_len` bytes. The file then keeps
+    /// that space on a full disk.
+    ///
+    /// # Errors
+    /// Those of [`Db::shrink_step`].
+    pub fn shrink_step_above(&self, max_pages: u64, min_len: u64) -> Result<ShrinkReport> {
+        self.begin_write()?.shrink(max_pages.clamp(MIN_STEP, u32::MAX.into()), min_len)
     }
 
     /// Makes the next [shrink steps](Self::shrink_step) visit all leaves, even if few pages are free. They then merge the leaves
@@ -192,7 +201,7 @@ impl Db {
 
 impl WriteTx {
     /// Performs the step in a new transaction.
-    fn shrink(mut self, max_pages: u64) -> Result<ShrinkReport> {
+    fn shrink(mut self, max_pages: u64, min_len: u64) -> Result<ShrinkReport> {
         self.trim = true;
         let space = self.space(max_pages);
         // After an error the state of the pass is lost, and the next step starts a new one.
@@ -228,7 +237,7 @@ impl WriteTx {
         let waits = progress.pass.is_some() && !has_room
             || progress.settled.as_ref().is_some_and(|s| s.newest_reader.is_some());
         self.writer_mut().shrink = progress;
-        let cut = self.cut_file()?;
+        let cut = self.cut_file(min_len)?;
         let file_pages = cut.file_pages;
         let idle = !commits && !walked && !cut.was_cut;
         let waiting_for_readers = idle && (waits || cut.waits);
@@ -268,22 +277,23 @@ impl WriteTx {
         Ok(space.mark < space.high_water || list_moves || older)
     }
 
-    /// Truncates the file to the highest high-water mark that is in use.
-    fn cut_file(&mut self) -> Result<Cut> {
+    /// Truncates the file to the highest high-water mark that is in use, but not below `min_len` bytes.
+    fn cut_file(&mut self, min_len: u64) -> Result<Cut> {
         let shared = self.shared.clone();
         let page_size = u64::from(self.memory.snapshot.meta.page_size);
         let (mark, readers_mark) = shared.marks();
         let writer = self.writer_mut();
         let limit = mark.max(writer.older_mark).max(readers_mark);
+        let floor = limit.max(min_len.div_ceil(page_size));
         let len = shared.file.len().map_err(|e| shared.io("get the length of", e))?;
         // Keep space beyond the mark that was allocated for growth, unless the mark was lowered.
-        let was_cut = writer.cut && len > limit * page_size;
+        let was_cut = writer.cut && len > floor.saturating_mul(page_size);
         let pages =
-            if was_cut { limit.max(len.saturating_sub(MAX_CUT) / page_size) } else { len / page_size };
+            if was_cut { floor.max(len.saturating_sub(MAX_CUT) / page_size) } else { len / page_size };
         if was_cut {
             shared.file.set_len(pages * page_size).map_err(|e| shared.io("cut", e))?;
         }
-        writer.cut &= limit > mark || was_cut && pages > limit;
+        writer.cut &= limit > mark || was_cut && pages > floor;
         let waits = writer.cut && readers_mark > mark && writer.older_mark <= mark;
         Ok(Cut { file_pages: pages, was_cut, waits })
     }

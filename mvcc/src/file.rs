@@ -189,8 +189,8 @@ impl File {
     }
 
     /// Performs one shrink step of limited size.
-    pub(crate) fn shrink_step(&self, pages: u64) -> Result<ShrinkStep, FileError> {
-        let report = self.db.shrink_step(pages).map_err(fault(self.db.path()))?;
+    pub(crate) fn shrink_step(&self, pages: u64, min_len: u64) -> Result<ShrinkStep, FileError> {
+        let report = self.db.shrink_step_above(pages, min_len).map_err(fault(self.db.path()))?;
         Ok(ShrinkStep {
             pages_moved: report.moved + report.joined,
             file_size: report.file_pages * u64::from(self.db.stats().page_size),

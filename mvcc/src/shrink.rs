@@ -39,6 +39,14 @@ impl Store {
     /// # Errors
     /// Those of [`commit`](Self::commit). A step that meets a damaged page changes nothing, and commits go on.
     pub fn shrink_step(&self, pages: u64) -> Result<ShrinkStep> {
+        self.shrink_step_above(pages, 0)
+    }
+
+    /// Performs a [shrink step](Self::shrink_step) that does not truncate the file below `min_len` bytes.
+    ///
+    /// # Errors
+    /// Those of [`shrink_step`](Self::shrink_step).
+    pub fn shrink_step_above(&self, pages: u64, min_len: u64) -> Result<ShrinkStep> {
         self.check_no_transaction()?;
         if !self.file.is_read_only() && !self.prepare_removal()? {
             return Ok(ShrinkStep { file_size: self.size(), ..ShrinkStep::default() });
@@ -51,7 +59,7 @@ impl Store {
             return Err(Error::ReadOnly { path: self.path.clone() });
         }
         committing.poisoned = true;
-        let step = self.file.shrink_step(pages).map_err(|error| self.file.reports.note(error));
+        let step = self.file.shrink_step(pages, min_len).map_err(|error| self.file.reports.note(error));
         committing.is_io_failure = step.as_ref().is_err_and(Error::is_io_failure);
         let step = step.inspect_err(|error| committing.poisoned = !error.is_damage())?;
         // Replace the published image, because it would prevent the reuse of the moved pages.
