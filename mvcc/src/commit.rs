@@ -44,13 +44,30 @@ impl Store {
     /// [`Error::Poisoned`] after a failed commit, [`Error::ReadOnly`], [`Error::TransactionOpen`], or an error of the
     /// file. After a file error the store must be reopened, unless [`roll_back`](Self::roll_back) succeeds.
     pub fn commit(&self) -> Result<Option<Committed>> {
-        self.commit_with(None::<fn(&mut FileTxn<'_>) -> Result<()>>)
+        self.commit_releasing(())
+    }
+
+    /// Commits like [`commit`](Self::commit), and drops `guard` when it has taken the changes, before it writes them. A caller
+    /// whose lock excludes the writers thus knows what the commit contains.
+    ///
+    /// # Errors
+    /// Those of [`commit`](Self::commit).
+    pub fn commit_releasing(&self, guard: impl Sized) -> Result<Option<Committed>> {
+        self.freeze_and_write(guard, None::<fn(&mut FileTxn<'_>) -> Result<()>>)
     }
 
     /// Commits like [`commit`](Self::commit), with the additional changes of `also` in the same file transaction. They
     /// follow the buffered changes.
     pub(crate) fn commit_with(
         &self,
+        also: Option<impl FnOnce(&mut FileTxn<'_>) -> Result<()>>,
+    ) -> Result<Option<Committed>> {
+        self.freeze_and_write((), also)
+    }
+
+    fn freeze_and_write(
+        &self,
+        guard: impl Sized,
         also: Option<impl FnOnce(&mut FileTxn<'_>) -> Result<()>>,
     ) -> Result<Option<Committed>> {
         self.check_no_transaction()?;
@@ -64,6 +81,7 @@ impl Store {
         let Some(frozen) = self.freeze(also.is_some()) else {
             return Ok(None);
         };
+        drop(guard);
         // Until the frozen rows are known to be in the file, no later commit may start.
         committing.poisoned = true;
         // The frozen rows may have been computed from an incomplete index.
