@@ -136,7 +136,7 @@ impl Chores {
         if !self.is_shrinking {
             return Ok(false);
         }
-        let step = file.shrink_step(pages).map_err(Error::of)?;
+        let step = file.shrink_step_above(pages, space::wanted_len(file, 0)).map_err(Error::of)?;
         self.space.truncated(step.file_size);
         self.is_shrinking = !step.done;
         if step.done {

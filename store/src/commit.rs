@@ -119,13 +119,14 @@ impl Engine {
     }
 
     fn commit(&self, chores: &mut Chores) -> Result<()> {
-        let mut newest = self.newest.lock();
+        // No transaction may join the commit after its space has been allocated.
+        let (writer, mut newest) = (self.writer.lock(), self.newest.lock());
         let (revision, schedule) = (self.file.revision(), newest.deadlines.schedule.clone());
         let bytes = mem::take(&mut newest.pending).bytes;
         drop(newest);
         self.peak_keys.fetch_max(self.file.key_count(), Relaxed);
         chores.space.allocate(&self.file, bytes)?;
-        self.file.commit().map_err(Error::of)?;
+        self.file.commit_releasing(writer).map_err(Error::of)?;
         self.publish(revision, schedule);
         Ok(())
     }
@@ -211,7 +212,7 @@ impl Engine {
                 .set(&event.key, row.as_deref().map(decode).transpose()?.map_or(0, |kv| kv.lease));
         }
         newest.pending = Pages::default();
-        // A commit may have included transactions that ended after it had begun.
+        // The commit of a compaction may have included transactions.
         self.publish(self.file.revision(), newest.deadlines.schedule.clone());
         Ok(events)
     }

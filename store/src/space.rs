@@ -13,9 +13,9 @@ use crate::{Error, Result};
 /// The file grows in multiples of this many bytes, because a commit that changes its length takes longer to sync.
 pub(crate) const STEP_BYTES: u64 = 64 << 10;
 
-/// Size of a page in bytes, and the part of it that rows fill before the next page begins.
+/// Size of a page in bytes, and the part of it that rows fill, after a header of 16 bytes, before the next page begins.
 const PAGE_BYTES: u64 = 4096;
-const FILLED_BYTES: u64 = PAGE_BYTES / 10 * 9;
+const FILLED_BYTES: u64 = PAGE_BYTES * 9 / 10 - 16;
 
 /// The pages that new rows take. The file keeps rows in the order of their arrival, and a large one has pages of its own.
 #[derive(Debug, Default)]
@@ -48,6 +48,11 @@ pub(crate) fn needed(file: &mvcc::Store, bytes: u64) -> u64 {
     bytes + bytes / 16 + reserve(file)
 }
 
+/// The length of the file that has room for [`Pages`] of `bytes`.
+pub(crate) fn wanted_len(file: &mvcc::Store, bytes: u64) -> u64 {
+    (file.size_in_use() + needed(file, bytes)).next_multiple_of(STEP_BYTES)
+}
+
 /// Allocates space for the file. No commit or shrink step may run during a call.
 #[derive(Debug)]
 pub(crate) struct Space {
@@ -63,7 +68,7 @@ impl Space {
 
     /// Allocates the reserve and the space for `bytes` of new [`Pages`], unless the file has enough free pages.
     pub(crate) fn allocate(&mut self, file: &mvcc::Store, bytes: u64) -> Result<()> {
-        let wanted = (file.size_in_use() + needed(file, bytes)).next_multiple_of(STEP_BYTES);
+        let wanted = wanted_len(file, bytes);
         self.allocated = self.allocated.max(file.size());
         if wanted > self.allocated {
             let len = self.handle.len().map_err(failed("look up", file))?;

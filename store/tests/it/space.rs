@@ -100,7 +100,18 @@ fn deletions_and_expiries_free_a_disk_that_the_store_has_filled() {
 
 #[test]
 fn the_reserve_outlasts_a_batch_of_any_values_and_a_copy() {
-    for lens in [[150; 2], [1000; 2], [1400; 2], [1900; 2], [2100; 2], [4100; 2], [10, 4100], [1000, 3000]] {
+    for lens in [
+        [150; 2],
+        [1000; 2],
+        [1174; 2],
+        [1400; 2],
+        [1786; 2],
+        [1900; 2],
+        [2100; 2],
+        [4100; 2],
+        [10, 4100],
+        [1000, 3000],
+    ] {
         for is_copied in [false, true] {
             let disk = SimDisk::new(1);
             let options = Clock::default().options(&disk);
@@ -119,6 +130,25 @@ fn the_reserve_outlasts_a_batch_of_any_values_and_a_copy() {
             assert_eq!(deleted.map_err(|error| error.to_string()), Ok(1000), "{lens:?}, copied: {is_copied}");
         }
     }
+}
+
+#[test]
+fn deletions_continue_while_another_program_takes_all_free_space() {
+    const ROWS: u64 = 20_000;
+    let disk = SimDisk::new(1);
+    let store = Store::open_with("db", Clock::default().options(&disk)).unwrap();
+    for first in (0..ROWS).step_by(100) {
+        store
+            .update(|txn| (first..first + 100).try_for_each(|n| txn.put(n.to_be_bytes(), [1; 100])))
+            .unwrap();
+    }
+    for first in (0..8000).step_by(1000) {
+        limit(&disk, disk.used_bytes());
+        let mut keys = (first..first + 1000).map(|n| (n * 7919 % ROWS).to_be_bytes());
+        store.update(|txn| keys.try_for_each(|key| txn.delete(key).map(drop))).unwrap();
+        fits(store.maintain());
+    }
+    assert_eq!(store.snapshot().count(..).unwrap(), 12_000);
 }
 
 #[test]
