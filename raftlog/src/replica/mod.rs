@@ -291,8 +291,9 @@ impl<S: Service> Replica<S> {
 
     /// Sends the messages that do not wait for the sync.
     fn send_early(&mut self, ready: &mut raft::Ready, send: &mut impl FnMut(Message)) {
-        let is_own = !ready.committed_entries.is_empty()
-            && ready.committed_entries.iter().all(|it| self.requests.is_own(it));
+        // No follower waits for the commit of this node's commands. A later commit index may cover any entry.
+        let is_own = ready.committed_entries.iter().all(|it| self.requests.is_own(it));
+        let own_commit = ready.committed_entries.last().filter(|_| is_own).map(|it| it.index);
         for message in ready.messages.drain(..) {
             let held = self.held.remove(&message.to).filter(|_| message.msg_type != MessageType::App);
             held.into_iter().for_each(&mut *send);
@@ -301,7 +302,10 @@ impl<S: Service> Replica<S> {
                 Some(old) if !old.metadata.conf_state.contains(message.to) => {
                     self.raft.report_snapshot(message.to, false)
                 }
-                None if is_own && message.msg_type == MessageType::App && message.entries.is_empty() => {
+                None if message.msg_type == MessageType::App
+                    && message.entries.is_empty()
+                    && Some(message.commit) <= own_commit =>
+                {
                     self.held.insert(message.to, message);
                 }
                 _ => send(message),

@@ -237,6 +237,17 @@ fn no_request_of_a_follower_waits_for_a_heartbeat() {
 }
 
 #[test]
+fn followers_learn_of_a_removal_that_commits_behind_a_large_command() {
+    let mut group = Group::new();
+    group.begin_proposal(1, &"x".repeat(1 << 20));
+    group.work(1);
+    let removal = group.begin_change(1, Change::Remove(1));
+    (0..12).for_each(|turn| group.work(1 + turn % 3));
+    assert_eq!(removal.get(), Some(&Ok(())));
+    assert!(!group.at(2).replica.raft().conf_state().contains(1));
+}
+
+#[test]
 fn a_leader_that_is_cut_off_answers_unknown_and_then_refuses() {
     let mut group = Group::new();
     group.at(1).is_cut_off = true;
