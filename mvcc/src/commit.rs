@@ -47,8 +47,8 @@ impl Store {
         self.commit_releasing(())
     }
 
-    /// Commits like [`commit`](Self::commit), and drops `guard` when it has taken the changes, before it writes them. A caller
-    /// whose lock excludes the writers thus knows what the commit contains.
+    /// Commits like [`commit`](Self::commit), and drops `guard` when it has taken the changes, before it writes them. If
+    /// the guard excludes the writers, the commit contains only the changes that its holder has seen.
     ///
     /// # Errors
     /// Those of [`commit`](Self::commit).

@@ -40,7 +40,7 @@ impl RootPassword {
 
     /// Returns when access control is enabled. Other members may take the same steps at the same time.
     pub async fn enable_access_control(&self, member: &MemberHandle) {
-        // A refusal would stop a member whose cluster already has this password.
+        // A refusal would stop a member of a cluster that already has this password.
         if self.password.trim() != self.password {
             tracing::warn!(
                 "the line in --root-password-file begins or ends with a blank, which is part of the password; \

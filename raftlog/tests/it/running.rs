@@ -162,7 +162,7 @@ fn a_node_of_another_group_is_refused_and_the_status_says_so() {
 #[test]
 fn a_node_connects_twice_to_each_member_before_it_has_a_message() {
     let member = TcpListener::bind("127.0.0.1:0").unwrap();
-    // This node is no member yet, so it sends nothing.
+    // This node is not a member yet, so it sends nothing.
     let _node = start(2, &SimDisk::new(2), Some(&member.local_addr().unwrap().to_string()));
     member.set_nonblocking(true).unwrap();
     let sockets = [(); 2].map(|()| eventually(|| member.accept().ok()).0);

@@ -45,7 +45,7 @@ const ELECTION_NO_LEADER: RpcError = RpcError::fixed(Code::Unknown, "election: n
 const ELECTION_NOT_LEADER: RpcError = RpcError::fixed(Code::Unknown, "election: not leader");
 const LEADER_MISSING: RpcError = RpcError::fixed(Code::Unknown, "\"leader\" field must be provided");
 
-/// Replaces the code of an inner error by `Unknown` and keeps its message. A stop is no such error: etcd closes the connection then.
+/// Replaces the code of an inner error by `Unknown` and keeps its message. A stop keeps its code, because etcd closes the connection then.
 fn inner(refusal: RpcError) -> RpcError {
     if refusal == STOPPED { refusal } else { RpcError { code: Code::Unknown, ..refusal } }
 }
