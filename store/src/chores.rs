@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use parking_lot::ReentrantMutexGuard;
 use stanchion_mvcc::schema::{ReadRecords as _, Table, WriteRecords as _};
 use stanchion_mvcc::{self as mvcc, CompactionStep};
 
@@ -13,7 +14,7 @@ use crate::{Error, Result};
 
 /// Key of the record with [`Chores::compacted_size`]. Programs that run only briefly could not compact without it.
 const COMPACTED_SIZE: &[u8] = b"stanchionStoreCompactedSize";
-/// Rows of one compaction step, and pages of one shrink step. A write waits for at most one step.
+/// Rows of one compaction step, and pages of one shrink step. A write waits for one step at its start, and for one at its commit.
 const STEP_ROWS: usize = 10_000;
 const STEP_PAGES: u64 = 1024;
 /// Bytes of old revisions or free pages, and number of old revisions, that are worth no work.
@@ -184,10 +185,26 @@ impl Engine {
         loop {
             // Keys also expire between the steps of a long compaction.
             self.expire()?;
-            if !self.change_file(|chores| chores.step(self)).inspect_err(|_| self.announce(|_| {}))? {
+            let durable = self.durable();
+            let stepped = self.change_file(|chores| self.step_alone(chores));
+            if stepped.is_err() || self.durable() > durable {
+                self.announce(|_| {});
+            }
+            if !stepped? {
                 return Ok(());
             }
         }
+    }
+
+    /// Performs a step while no transaction is open or waits. The commits of a step allocate no space for transactions.
+    fn step_alone(&self, chores: &mut Chores) -> Result<bool> {
+        let writer = self.writer.lock();
+        if self.file.revision() > self.durable() {
+            self.commit(chores)?;
+        }
+        let stepped = chores.step(self);
+        ReentrantMutexGuard::unlock_fair(writer);
+        stepped
     }
 
     /// The body of the store's thread. It ends after a final failure, or when the store is closed and no work is due.
@@ -241,6 +258,22 @@ mod tests {
 
     use super::*;
     use crate::{Options, Transaction};
+
+    #[test]
+    fn a_batch_that_waits_during_a_compaction_leaves_the_reserve() {
+        let (disk, path) = (SimDisk::new(1), Path::new("db"));
+        let engine = Engine::open(path, Options::default().disk(Arc::new(disk.clone())).history(0)).unwrap();
+        for _ in 0..2 * SLACK_REVISIONS {
+            let mut txn = Transaction::begin(&engine).unwrap();
+            txn.put("k", "v").and_then(|()| txn.commit()).unwrap();
+        }
+        let mut txn = Transaction::begin(&engine).unwrap();
+        (0..1000_u32).for_each(|n| txn.put(n.to_be_bytes(), [0; 800]).unwrap());
+        let ticket = txn.end(true).unwrap();
+        engine.maintain().unwrap();
+        assert!(engine.durable() == ticket.revision && engine.file.compact_revision() > 1);
+        assert!(disk.metadata(path).unwrap().len >= engine.file.size_in_use() + space::reserve(&engine.file));
+    }
 
     #[test]
     fn shrinking_continues_after_another_compaction() {

@@ -118,7 +118,8 @@ impl Engine {
         result.inspect_err(|error| _ = self.progress.lock().failure.get_or_insert_with(|| error.clone()))
     }
 
-    fn commit(&self, chores: &mut Chores) -> Result<()> {
+    /// Commits the waiting transactions, if the disk has room for them and for the reserve.
+    pub(crate) fn commit(&self, chores: &mut Chores) -> Result<()> {
         // No transaction may join the commit after its space has been allocated.
         let (writer, mut newest) = (self.writer.lock(), self.newest.lock());
         let (revision, schedule) = (self.file.revision(), newest.deadlines.schedule.clone());
@@ -212,7 +213,6 @@ impl Engine {
                 .set(&event.key, row.as_deref().map(decode).transpose()?.map_or(0, |kv| kv.lease));
         }
         newest.pending = Pages::default();
-        // The commit of a compaction may have included transactions.
         self.publish(self.file.revision(), newest.deadlines.schedule.clone());
         Ok(events)
     }

@@ -22,6 +22,7 @@
 //! - Nothing above the durable revision is shown outside a transaction, and no compaction passes it.
 //! - The writer has the deadlines of the newest revision, and readers have those of the durable one.
 //! - A rollback holds the writer's lock, so no transaction builds on a lost revision afterwards.
+//! - Each commit holds the writer's lock until it has taken its changes, so no transaction enters the file without its space.
 #![forbid(unsafe_code)]
 
 mod awaited;
