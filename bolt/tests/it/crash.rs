@@ -256,9 +256,13 @@ fn a_commit_after_the_last_shrink_step_survives_a_power_cut() {
         let (disk, before) = fragmented(seed);
         let db = open(&disk, seed.is_multiple_of(2)).unwrap();
         while !db.shrink_step(8).unwrap().done {}
-        let (after, result) = transaction(&db, &mut Xoshiro256PlusPlus::seed_from_u64(seed), &before);
-        result.unwrap();
-        assert!(after != before, "seed {seed}: the transaction changes nothing");
+        let (rng, mut after) = (&mut Xoshiro256PlusPlus::seed_from_u64(seed), before.clone());
+        // A random transaction may change nothing.
+        while after == before {
+            let (contents, result) = transaction(&db, rng, &before);
+            result.unwrap();
+            after = contents;
+        }
         disk.cut_power();
         survivors(&disk, seed, disk.changes(), |found| *found == after);
     });
