@@ -32,7 +32,7 @@ impl ReadToEnd {
 impl Drop for ReadToEnd {
     fn drop(&mut self) {
         let Some(mut body) = self.0.take().filter(|body| !body.is_end_stream()) else { return };
-        // There is no runtime while the process exits.
+        // The runtime has ended if the process is exiting.
         let Ok(runtime) = Handle::try_current() else { return };
         runtime.spawn(tokio::time::timeout(TIME_MAX, async move {
             let mut left = BYTES_MAX;
