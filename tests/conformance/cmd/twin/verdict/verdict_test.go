@@ -82,6 +82,24 @@ func TestACallIsComparedWithEtcdsCallsNearby(t *testing.T) {
 	}
 }
 
+func TestACutLinkIsComparedOnlyWhileBothEndsRunInEtcdsTwin(t *testing.T) {
+	for name, c := range map[string]struct {
+		etcd, crashed string
+		at            time.Duration
+		expected      []Rule
+	}{
+		"the other end has crashed":  {"e", "a", 9 * time.Second, nil},
+		"it crashes later":           {"e", "a", 20 * time.Second, []Rule{succeeds}},
+		"a third member has crashed": {"e", "b", 9 * time.Second, []Rule{succeeds}},
+		"the member could forward":   {"d", "a", 9 * time.Second, []Rule{succeeds}},
+	} {
+		both := twins(t, "members=5 cut@ae:6s-17s etcd="+c.etcd)
+		both.Etcd.Calls, both.Etcd.Exits = calls(record.Write, "e", record.Succeeded), []record.Exit{{Member: c.crashed, Time: c.at}}
+		both.Ours.Calls = []record.Call{call(record.Write, "e", 11, 16, record.TimedOut)}
+		require.Equal(t, c.expected, both.broken(false), name)
+	}
+}
+
 func TestAFailureOfEtcdExcusesOnlyCallsNearby(t *testing.T) {
 	both := twins(t, "")
 	both.Etcd.Calls = append(calls(record.Read, "a", record.Succeeded), call(record.Read, "a", 4, 9, record.TimedOut))

@@ -3,6 +3,7 @@ package verdict
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"stanchion.invalid/conformance/cmd/twin/day"
@@ -32,7 +33,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 	}
 	for _, call := range t.Ours.Calls {
 		slowest, isServed := slowestOf(series[call.Series()], t.surroundings(call), call.WriteTime)
-		if !isServed {
+		if !isServed || t.crashHasEndedCut(call) {
 			continue
 		}
 		if call.Name == record.LearnLoss {
@@ -64,6 +65,17 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		findings = append(findings, f)
 	}
 	return findings
+}
+
+// crashHasEndedCut returns whether a call can reach a member of etcd at a cut link whose other end has crashed only in etcd's twin.
+// That twin has elected another leader, so its member is no longer cut off.
+func (t Twins) crashHasEndedCut(call record.Call) bool {
+	return slices.ContainsFunc(t.Ours.Faults, func(cut record.Fault) bool {
+		return cut.Kind == day.Cut && cut.Overlaps(call.Span) && slices.ContainsFunc(t.Etcd.Exits, func(e record.Exit) bool {
+			near := strings.Replace(cut.At, e.Member, "", 1)
+			return len(near) == 1 && isIn(near, t.Day.Etcd) && (call.At == near || call.At == "") && e.Time < call.To
+		})
+	})
 }
 
 // untilStop returns the part of a call before its member is told to stop. etcd keeps its watches for up to 7 s after that.
