@@ -90,6 +90,7 @@ var scenarios = []scenario{
 	{name: "stall", text: "a follower's disk stalls for 5 s", sick: follower, fault: hangFollower, verdict: (*trial).judgeStall},
 	{name: "stall-db", text: "the leader's database stalls for 5 s", sick: leader, fault: hangDatabase, verdict: (*trial).judgeStall},
 	{name: "stall-etcd", text: "a follower's disk stalls for 5 s next to etcd", etcds: 2, sick: follower, fault: hangFollower, verdict: (*trial).judgeStall},
+	{name: "late-write", text: "a cut link returns just after its follower has forwarded", sick: follower, fault: cut, verdict: (*trial).judgeLateWrite},
 }
 
 // upgrade needs the flag -earlier.

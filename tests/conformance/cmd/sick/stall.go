@@ -52,6 +52,29 @@ func (t *trial) judgeStall() error {
 	return expect(failed == 0, "%d puts of the client of all members have failed", failed)
 }
 
+// judgeLateWrite checks that a put which waits in a cut link does not undo a later, forwarded one.
+func (t *trial) judgeLateWrite() error {
+	key := prefix + "late"
+	put := func(value string, limit time.Duration) func(context.Context) error {
+		return func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, limit)
+			defer cancel()
+			_, err := t.lone.Put(ctx, key, value)
+			return err
+		}
+	}
+	repair := t.fault(t.cluster)
+	t.await("a repetition is forwarded", put("earlier", stall/10))
+	t.await("the next put succeeds", put("later", timeout))
+	repair()
+	t.await("the member writes by itself", t.shows(""), t.probes(true), t.puts(app, prefix, ""))
+	found, err := t.lone.Get(t.sound, key)
+	if err != nil {
+		return err
+	}
+	return expect(len(found.Kvs) == 1 && string(found.Kvs[0].Value) == "later", "the key has become %v", found.Kvs)
+}
+
 // letsPutWait checks that a member without a substitute does not answer during a stall.
 func (t *trial) letsPutWait(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stall)
