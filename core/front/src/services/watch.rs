@@ -26,6 +26,7 @@ use crate::flows::{LARGE, Prefix, Requester, Resource};
 use crate::services::confirmation::HeldConfirmation;
 use crate::services::fan_out::Keys;
 use crate::services::watch_output::{Cut, Item, Pace, Parts, joined, key_of, revision_of};
+use crate::services::watch_requests::{Arrivals, arrivals};
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::refusal::{COMPACTED, RpcError, STOPPED};
 use stanchion_member::{
@@ -69,8 +70,10 @@ struct Session {
     /// New watcher that needs an answer of the cluster: a proxy's permission, or a sick member's revision. Later requests
     /// wait for it.
     permitting: Option<(Answer<Option<i64>>, pb::WatchCreateRequest)>,
-    /// `None` after the client has closed its sending side. The stream continues.
-    requests: Option<Inbound<pb::WatchRequest>>,
+    /// The stream continues after their end.
+    requests: Arrivals,
+    /// The session has waited for the next request, so that does not come late.
+    is_listening: bool,
     /// Cancelled watchers of which the member still has deliveries. Those are dropped.
     cancelled: Vec<i64>,
     /// The ranges of the watchers of several keys.
@@ -126,8 +129,10 @@ impl Stream for Session {
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
                 self.output = VecDeque::new();
+                self.is_listening = self.confirmation.watch_id().is_none();
                 return Poll::Pending;
             };
+            self.is_listening = false;
             match item {
                 Item::Response(response) => return Poll::Ready(Some(Ok(response.into()))),
                 Item::Events(parts) => {
@@ -161,6 +166,8 @@ impl Session {
         let task = Arc::default();
         let relay = Relay::new(&front, &call, &task);
         Ok(Session {
+            requests: arrivals(front.clone(), requests),
+            is_listening: false,
             front,
             caller: call.caller.clone(),
             requester: call.requester.clone(),
@@ -168,7 +175,6 @@ impl Session {
             control,
             deliveries,
             permitting: None,
-            requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
             replayed_until: 0,
@@ -293,13 +299,11 @@ impl Session {
             }
             return true;
         }
-        let Some(requests) = &mut self.requests else { return false };
-        let next = requests.as_mut().poll_next(&mut self.for_others.context());
-        match next {
-            Poll::Pending => return false,
-            Poll::Ready(None) => self.requests = None,
-            Poll::Ready(Some(Ok(request))) => self.request(request.message, context),
-            Poll::Ready(Some(Err(status))) => self.output.push_back(Item::End(status)),
+        let next = self.requests.poll_recv(&mut self.for_others.context());
+        let Poll::Ready(Some(arrival)) = next else { return false };
+        match *arrival {
+            (Ok(request), revision) => self.request(request, revision, context),
+            (Err(status), _) => self.output.push_back(Item::End(status)),
         }
         true
     }
@@ -328,9 +332,9 @@ impl Session {
         taken > 0
     }
 
-    fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
+    fn request(&mut self, request: pb::WatchRequest, arrived: i64, context: &mut Context<'_>) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create(create),
+            Some(RequestUnion::CreateRequest(create)) => self.create(create, arrived),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
             // As with etcd, a client must repeat a request that gets no answer.
             Some(RequestUnion::ProgressRequest(_)) if self.front.is_below_floor() => {
@@ -342,7 +346,7 @@ impl Session {
     }
 
     /// Creates a watcher. The audit log records it like a call.
-    fn create(&mut self, mut create: pb::WatchCreateRequest) {
+    fn create(&mut self, mut create: pb::WatchCreateRequest, arrived: i64) {
         if self.front.forwarding.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
             // The stream ends after the last deliveries of its watchers.
@@ -353,14 +357,14 @@ impl Session {
         }
         match self.front.begin_watcher(&self.caller, &self.requester.origin, &create) {
             Ok(line) => {
-                let code = self.create_unrecorded(create);
+                let code = self.create_unrecorded(create, arrived);
                 self.front.end_line(line, code, 0);
             }
             Err(refusal) => _ = self.refuse(Code::Unavailable, refusal.go_text()),
         }
     }
 
-    fn create_unrecorded(&mut self, create: pb::WatchCreateRequest) -> Code {
+    fn create_unrecorded(&mut self, create: pb::WatchCreateRequest, arrived: i64) -> Code {
         if create.start_revision < 0 {
             return self.refuse(COMPACTED.code, COMPACTED.message.into_owned());
         }
@@ -380,9 +384,10 @@ impl Session {
             self.permitting = Some((Box::pin(async { permitted.await.map(|()| None) }), create));
             return Code::Ok;
         }
-        let shown = (create.start_revision == 0 && self.front.is_below_floor())
-            .then(|| self.front.shown_header().revision);
-        self.create_permitted(create, shown)
+        // A watcher of the present starts where its request has arrived. A prompt one needs no history for that.
+        let is_late = !self.is_listening || self.front.is_below_floor();
+        let current = (create.start_revision == 0 && is_late).then_some(arrived);
+        self.create_permitted(create, current)
     }
 
     /// Creates a watcher after the cluster has answered.
@@ -397,7 +402,7 @@ impl Session {
         }
     }
 
-    /// With `current`, the watcher starts after that revision of another member.
+    /// With `current`, the watcher starts after that revision instead of the store's.
     fn create_permitted(&mut self, create: pb::WatchCreateRequest, current: Option<i64>) -> Code {
         let traced = self.spans.as_mut().map(|spans| (spans, create.clone()));
         let range: Option<Keys> = (!create.range_end.is_empty())

@@ -157,3 +157,53 @@ async fn events_stay_in_the_member_while_a_client_does_not_read() {
     let waiting = server.fake.waiting_deliveries();
     assert!(waiting[0] >= 27, "{waiting:?} of 30 are left");
 }
+
+/// The client could otherwise miss a write that it has made after its request.
+#[tokio::test]
+async fn a_watcher_starts_at_the_arrival_of_its_request_while_the_client_does_not_read() {
+    let server = start().await;
+    let mut silent = wire::connect(&server.address, 0).await;
+    let mut frames = Frames::default();
+    frames.call(1, "/etcdserverpb.Watch/Watch");
+    let create = |mut frames: Frames, key: &'static str| {
+        let create = pb::WatchCreateRequest { key: key.into(), ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        frames.message(0, 1, &pb::WatchRequest { request_union }.encode_to_vec());
+        frames
+    };
+    create(frames, "busy").send(&mut silent).await;
+    while server.fake.waiting_deliveries().is_empty() {
+        tokio::task::yield_now().await;
+    }
+    let mut arrived = 0;
+    for _ in 0..5 {
+        let written = server.kv().put(put("busy", &"v".repeat(100 << 10))).await.unwrap();
+        arrived = written.into_inner().header.unwrap().revision;
+    }
+    create(Frames::default(), "late").send(&mut silent).await;
+    let has_both = |line: &str| {
+        line.starts_with("grpc_server_msg_received_total{grpc_method=\"Watch\"") && line.ends_with(" 2")
+    };
+    while !server.http("GET", "/metrics", "").await.1.lines().any(has_both) {}
+    server.kv().put(put("late", "v")).await.unwrap();
+
+    let mut window = Frames::default();
+    window.add(wire::WINDOW_UPDATE, 0, 1, &(1u32 << 20).to_be_bytes());
+    window.send(&mut silent).await;
+    let mut data = bytes::BytesMut::new();
+    let confirmation = 'reading: loop {
+        let (kind, _, _, payload) = wire::receive(&mut silent).await;
+        data.extend(payload.iter().filter(|_| kind == wire::DATA));
+        while let Some(&[_, a, b, c, d]) = data.first_chunk()
+            && let end = 5 + u32::from_be_bytes([a, b, c, d]) as usize
+            && end <= data.len()
+        {
+            let response = pb::WatchResponse::decode(&data.split_to(end)[5..]).unwrap();
+            if response.watch_id == 1 {
+                break 'reading response;
+            }
+        }
+    };
+    assert_eq!(confirmation.header.unwrap().revision, arrived);
+    assert_eq!(server.fake.0.lock().unwrap().start_revisions[1], arrived + 1);
+}
