@@ -133,14 +133,9 @@ impl Front {
         CallInfo { metadata, requester: self.requester(origin, &caller, b""), caller, seen, memory: None }
     }
 
-    /// Returns the common name of the client's certificate if it identifies callers.
-    fn certified<'a>(&self, extensions: &'a Extensions) -> Option<&'a CommonName> {
-        extensions.get().filter(|_| self.limits.client_cert_auth)
-    }
-
     /// Returns the user of the client's certificate, or [`Caller::Anonymous`] if certificates do not identify callers.
     pub(crate) fn certified_caller(&self, extensions: &Extensions) -> Caller {
-        caller(&HeaderMap::new(), self.certified(extensions))
+        caller(&HeaderMap::new(), extensions.get().filter(|_| self.limits.client_cert_auth))
     }
 
     /// Admits a call or returns an error. Checks in this order: learner, client version, leader, condition, permission.

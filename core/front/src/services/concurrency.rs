@@ -110,8 +110,7 @@ pub(crate) async fn resign(
 ) -> Result<Encoded<el::ResignResponse>, RpcError> {
     let leader = request.message.leader.ok_or(LEADER_MISSING)?;
     let steps = Steps { front: &front, call: &call };
-    let delete = pb::DeleteRangeRequest { key: leader.key.clone(), ..Default::default() };
-    let done = steps.guarded(&leader.key, leader.rev, Request::RequestDeleteRange(delete)).await?;
+    let done = steps.guarded(&leader.key, leader.rev, delete(&leader.key)).await?;
     Ok(el::ResignResponse { header: done.header }.into())
 }
 
@@ -183,6 +182,10 @@ fn put(key: &Bytes, value: Bytes, lease: i64) -> Request {
     Request::RequestPut(pb::PutRequest { key: key.clone(), value, lease, ..Default::default() })
 }
 
+fn delete(key: &Bytes) -> Request {
+    Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() })
+}
+
 fn created_at(key: &Bytes, revision: i64) -> pb::Compare {
     pb::Compare {
         result: CompareResult::Equal.into(),
@@ -211,11 +214,8 @@ impl LeaveOnDrop<'_> {
         let target_union = Some(TargetUnion::ModRevision(written.revision));
         let compare =
             vec![pb::Compare { target: CompareTarget::Mod.into(), target_union, ..created_at(key, 0) }];
-        let delete =
-            Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() });
-        let removal = Bytes::from(
-            pb::TxnRequest { compare, success: vec![op(delete)], failure: vec![] }.encode_to_vec(),
-        );
+        let removal = pb::TxnRequest { compare, success: vec![op(delete(key))], failure: vec![] };
+        let removal = Bytes::from(removal.encode_to_vec());
         let here = front.backend.member().ok()?.write(call.caller.clone(), RequestKind::Txn, removal.clone());
         Some(tokio::spawn(async move { drop(call.step(&front, TXN, removal).at_both(pin!(here)).await) }))
     }
@@ -296,12 +296,8 @@ impl Steps<'_> {
             Some(Response::ResponseRange(range)) => range.kvs.into_iter().next(),
             _ => None,
         });
-        Ok(Place {
-            key,
-            prefix,
-            revision: existing.map_or(written.revision, |kv| kv.create_revision),
-            written,
-        })
+        let revision = existing.map_or(written.revision, |kv| kv.create_revision);
+        Ok(Place { key, prefix, revision, written })
     }
 
     /// Waits until all older keys are gone. Returns `None` if the own one is gone too. If the caller stops waiting, its key is removed.
@@ -363,30 +359,21 @@ impl Steps<'_> {
                 continue;
             };
             let key = kv.key.clone();
-            if !tell(news, header, kv).await {
-                return Ok(());
-            }
+            tell(news, header, kv).await;
             let mut changes = Changes::of(self, key, Bytes::new(), header.revision + 1)?;
             'leader: while let Some(events) = changes.next().await? {
                 for event in events {
-                    match (event.r#type(), event.kv) {
-                        (EventType::Put, Some(kv)) => {
-                            let header = self.front.backend.header(kv.mod_revision);
-                            if !tell(news, header, kv).await {
-                                return Ok(());
-                            }
-                        }
-                        _ => break 'leader,
-                    }
+                    let (EventType::Put, Some(kv)) = (event.r#type(), event.kv) else { break 'leader };
+                    tell(news, self.front.backend.header(kv.mod_revision), kv).await;
                 }
             }
         }
     }
 }
 
-async fn tell(news: &News, header: pb::ResponseHeader, kv: KeyValue) -> bool {
-    let message = el::LeaderResponse { header: Some(header), kv: Some(kv) };
-    news.send(Ok(message.into())).await.is_ok()
+/// Sends a response. If that fails, [`produced`] ends the task.
+async fn tell(news: &News, header: pb::ResponseHeader, kv: KeyValue) {
+    let _ = news.send(Ok(el::LeaderResponse { header: Some(header), kv: Some(kv) }.into())).await;
 }
 
 /// A watch stream with one watcher.
@@ -425,15 +412,11 @@ impl Changes {
             match poll_fn(|context| self.poll_delivery(context)).await {
                 None => return Err(STOPPED),
                 Some(WatchDelivery::Compacted { .. }) => return Ok(None),
-                Some(
-                    WatchDelivery::Progress { .. }
-                    | WatchDelivery::Canceled { .. }
-                    | WatchDelivery::Interrupted(_),
-                ) => {}
                 Some(WatchDelivery::Events { events, .. }) => {
                     let events: Result<Vec<_>, _> = events.into_iter().map(Event::decode).collect();
                     return Ok(Some(events.map_err(RpcError::unknown)?));
                 }
+                Some(_) => {}
             }
         }
     }
