@@ -26,7 +26,7 @@ use crate::flows::{LARGE, Prefix, Requester, Resource};
 use crate::services::confirmation::HeldConfirmation;
 use crate::services::fan_out::Keys;
 use crate::services::watch_output::{Cut, Item, Pace, Parts, joined, key_of, revision_of};
-use crate::services::watch_requests::{Arrivals, arrivals};
+use crate::services::watch_requests::{Arrival, Arrivals, LATE, arrivals};
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::refusal::{COMPACTED, RpcError, STOPPED};
 use stanchion_member::{
@@ -72,8 +72,6 @@ struct Session {
     permitting: Option<(Answer<Option<i64>>, pb::WatchCreateRequest)>,
     /// The stream continues after their end.
     requests: Arrivals,
-    /// The session has waited for the next request, so that does not come late.
-    is_listening: bool,
     /// Cancelled watchers of which the member still has deliveries. Those are dropped.
     cancelled: Vec<i64>,
     /// The ranges of the watchers of several keys.
@@ -129,10 +127,8 @@ impl Stream for Session {
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
                 self.output = VecDeque::new();
-                self.is_listening = self.confirmation.watch_id().is_none();
                 return Poll::Pending;
             };
-            self.is_listening = false;
             match item {
                 Item::Response(response) => return Poll::Ready(Some(Ok(response.into()))),
                 Item::Events(parts) => {
@@ -167,7 +163,6 @@ impl Session {
         let relay = Relay::new(&front, &call, &task);
         Ok(Session {
             requests: arrivals(front.clone(), requests),
-            is_listening: false,
             front,
             caller: call.caller.clone(),
             requester: call.requester.clone(),
@@ -302,7 +297,7 @@ impl Session {
         let next = self.requests.poll_recv(&mut self.for_others.context());
         let Poll::Ready(Some(arrival)) = next else { return false };
         match *arrival {
-            (Ok(request), revision) => self.request(request, revision, context),
+            (Ok(request), arrived) => self.request(request, arrived, context),
             (Err(status), _) => self.output.push_back(Item::End(status)),
         }
         true
@@ -332,7 +327,7 @@ impl Session {
         taken > 0
     }
 
-    fn request(&mut self, request: pb::WatchRequest, arrived: i64, context: &mut Context<'_>) {
+    fn request(&mut self, request: pb::WatchRequest, arrived: Arrival, context: &mut Context<'_>) {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create, arrived),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
@@ -346,7 +341,7 @@ impl Session {
     }
 
     /// Creates a watcher. The audit log records it like a call.
-    fn create(&mut self, mut create: pb::WatchCreateRequest, arrived: i64) {
+    fn create(&mut self, mut create: pb::WatchCreateRequest, arrived: Arrival) {
         if self.front.forwarding.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
             // The stream ends after the last deliveries of its watchers.
@@ -364,7 +359,7 @@ impl Session {
         }
     }
 
-    fn create_unrecorded(&mut self, create: pb::WatchCreateRequest, arrived: i64) -> Code {
+    fn create_unrecorded(&mut self, create: pb::WatchCreateRequest, (time, revision): Arrival) -> Code {
         if create.start_revision < 0 {
             return self.refuse(COMPACTED.code, COMPACTED.message.into_owned());
         }
@@ -384,9 +379,8 @@ impl Session {
             self.permitting = Some((Box::pin(async { permitted.await.map(|()| None) }), create));
             return Code::Ok;
         }
-        // A watcher of the present starts where its request has arrived. A prompt one needs no history for that.
-        let is_late = !self.is_listening || self.front.is_below_floor();
-        let current = (create.start_revision == 0 && is_late).then_some(arrived);
+        let is_late = time.elapsed() >= LATE || self.front.is_below_floor();
+        let current = (create.start_revision == 0 && is_late).then_some(revision);
         self.create_permitted(create, current)
     }
 

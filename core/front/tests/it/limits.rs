@@ -186,6 +186,8 @@ async fn a_watcher_starts_at_the_arrival_of_its_request_while_the_client_does_no
     };
     while !server.http("GET", "/metrics", "").await.1.lines().any(has_both) {}
     server.kv().put(put("late", "v")).await.unwrap();
+    // After this time, a request is late.
+    tokio::time::sleep(Duration::from_millis(10)).await;
 
     let mut window = Frames::default();
     window.add(wire::WINDOW_UPDATE, 0, 1, &(1u32 << 20).to_be_bytes());
