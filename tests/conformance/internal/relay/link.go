@@ -2,10 +2,12 @@ package relay
 
 import (
 	"bytes"
+	"errors"
 	"log"
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 )
 
@@ -24,6 +26,7 @@ type Link struct {
 func (l *Link) SetRoundTrip(d time.Duration) { l.delay.Store(int64(d / 2)) }
 
 // Cut holds back all data and the ends of connections, until `mend` is called. Cuts may overlap.
+// A sender that resets its connection meanwhile loses that data, as if it were still in its socket.
 func (l *Link) Cut() (mend func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -37,6 +40,12 @@ func (l *Link) Cut() (mend func()) {
 			close(l.mended)
 		}
 	})
+}
+
+func (l *Link) isCut() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.cuts > 0
 }
 
 func (l *Link) awaitMended() {
@@ -63,11 +72,13 @@ type packet struct {
 // carry copies one direction of a connection until it ends. It then closes both sides.
 func (l *Link) carry(from, to net.Conn) {
 	packets := make(chan packet, inFlight)
+	var isDiscarded atomic.Bool
 	go func() {
 		defer close(packets)
 		buffer := make([]byte, packetSize)
 		for {
-			count, _ := from.Read(buffer)
+			count, err := from.Read(buffer)
+			isDiscarded.Store(errors.Is(err, syscall.ECONNRESET) && l.isCut())
 			packets <- packet{time.Now().Add(time.Duration(l.delay.Load())), bytes.Clone(buffer[:count])}
 			if count == 0 {
 				return
@@ -81,6 +92,9 @@ func (l *Link) carry(from, to net.Conn) {
 			log.Panicf("the relay cannot delay its data: %v", err)
 		}
 		l.awaitMended()
+		if isDiscarded.Load() {
+			p.data = nil
+		}
 		if _, err := to.Write(p.data); err != nil || len(p.data) == 0 {
 			from.Close()
 			to.Close()
