@@ -85,7 +85,7 @@ func (p *play) startWitness() {
 			c.do(record.ReadCanary, func(ctx context.Context) error { return p.readCanary(ctx, m, c.Client) })
 		})
 		p.every(time.Second, func() {
-			c.do("read locally", func(ctx context.Context) error {
+			c.do(record.ReadLocally, func(ctx context.Context) error {
 				_, err := c.Get(ctx, "/mark", clientv3.WithSerializable())
 				return err
 			})

@@ -94,6 +94,7 @@ const (
 	Witness           = "witness"
 	Write, Read       = "write", "read"
 	Renew, ReadCanary = "renew", "read the canary"
+	ReadLocally       = "read locally"
 	// LearnLoss waits at an isolated member for the end of a watch that needs a leader.
 	LearnLoss = "learn that the leader is lost"
 	// KeepLeases is a lasting call of the client `leases`.

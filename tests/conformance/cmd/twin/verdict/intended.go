@@ -124,6 +124,18 @@ var Intended = []Difference{
 		},
 	},
 	{
+		"Serializable reads wait at a member that has forwarded calls, and then loses its substitute.",
+		"Their revision would go back. With etcd, it serves no write in that time.",
+		func(t Twins, f Finding) bool {
+			wasSick := slices.ContainsFunc(t.Ours.Reactions, func(r record.Reaction) bool {
+				return r.Member == f.Member && r.Successor == "" && r.Time < f.To
+			})
+			period := f.Widen(notice, 0)
+			isAlone := isIn(f.Member, t.Ours.During(period, day.Isolate)) || !t.hasMajority(period, f.Member, day.Cut)
+			return f.Call.Name == record.ReadLocally && f.Call.Outcome != record.Refused && wasSick && isAlone
+		},
+	},
+	{
 		"Calls wait while a sick leader hands over, or if its successor fails.",
 		"etcd keeps that leader.",
 		func(t Twins, f Finding) bool {

@@ -268,6 +268,26 @@ func TestAFullDiskExcusesOnlyRefusalsForSpaceWithoutAMajority(t *testing.T) {
 	}
 }
 
+func TestOnlyAMemberWithoutItsSubstituteLetsLocalReadsWait(t *testing.T) {
+	for _, c := range []struct {
+		items, name         string
+		wasSick, isIntended bool
+	}{
+		{"cut@ab:2s-15s isolate@b:6s-16s", record.ReadLocally, true, true},
+		{"hung-disk@b:2s-15s kill@c:6s-16s", record.ReadLocally, true, true},
+		{"cut@ab:2s-15s", record.ReadLocally, true, false},
+		{"isolate@b:6s-16s", record.ReadLocally, false, false},
+		{"cut@ab:2s-15s isolate@b:6s-16s", record.Renew, true, false},
+	} {
+		both := twins(t, c.items)
+		both.Etcd.Calls, both.Ours.Calls = calls(c.name, "b", record.Succeeded), []record.Call{call(c.name, "b", 8, 13, record.TimedOut)}
+		if c.wasSick {
+			both.Ours.Reactions = []record.Reaction{{Member: "b", Time: 5 * time.Second, BlamesLinks: strings.HasPrefix(c.items, "cut")}}
+		}
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
+}
+
 func TestALostLogExcusesOnlyItsMemberAndOnlyWithoutAutoJoin(t *testing.T) {
 	const lost = "this member has lost its log"
 	for _, c := range []struct {
