@@ -1,8 +1,10 @@
 //! TLS configuration of a member, for its listeners and its connections to other members.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
 use stanchion_config::{Config, Endpoint};
@@ -79,10 +81,19 @@ impl Tls {
         let mut parts: Vec<Box<dyn Refresh>> = acceptors.map(|it| Box::new(it.clone()) as _).collect();
         parts.extend(self.dialler.tls.clone().map(|it| Box::new(it) as _));
         let expiry = metrics.server.certificate_expiry.clone();
+        let (acceptor, of_clients) =
+            (self.client_acceptor.clone(), metrics.server.client_certificate_expiry.clone());
+        let shown = RefCell::new(BTreeMap::new());
         let observe = move |certificate: &Certificate| {
-            let seconds = certificate.not_after.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let file = certificate.file.display().to_string();
-            expiry.with_label_values(&[&file]).set(i64::try_from(seconds).unwrap_or(i64::MAX));
+            expiry.with_label_values(&[&file]).set(unix_seconds(certificate.not_after));
+            let ending = acceptor.as_ref().map(|it| it.ending_clients(SystemTime::now())).unwrap_or_default();
+            if shown.replace(ending.clone()) != ending {
+                of_clients.reset();
+                for (name, end) in ending {
+                    of_clients.with_label_values(&[&*name]).set(unix_seconds(end));
+                }
+            }
         };
         (!parts.is_empty()).then(|| Keeper::spawn(parts, observe))
     }
@@ -113,6 +124,10 @@ impl Tls {
         let handshakes = self.clients.clone().context("a listener for TLS has no certificate")?;
         Ok(if bound.is_plain { Security::Either(handshakes) } else { Security::Tls(handshakes) })
     }
+}
+
+fn unix_seconds(time: SystemTime) -> i64 {
+    i64::try_from(time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()).unwrap_or(i64::MAX)
 }
 
 /// TLS flags for either clients or peers.

@@ -1,5 +1,6 @@
 //! TLS handshakes on the server side.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::io;
@@ -8,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::thread::available_parallelism;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use rustls::pki_types::CertificateDer;
 use rustls::server::Acceptor as HelloReader;
@@ -19,6 +20,7 @@ use tokio::time::timeout;
 use tokio_rustls::LazyConfigAcceptor;
 
 use crate::address::{self, Names};
+use crate::clients::Clients;
 use crate::error::ConfigError;
 use crate::live::Live;
 use crate::reason::explained;
@@ -39,6 +41,7 @@ pub struct Acceptor {
     /// Has a permit for every processor. See [`Self::shake`].
     starts: Arc<Semaphore>,
     rejections: Arc<Rejections>,
+    clients: Arc<Clients>,
 }
 
 impl fmt::Debug for Acceptor {
@@ -129,6 +132,7 @@ impl Acceptor {
             limit: HANDSHAKE_LIMIT,
             starts,
             rejections: Arc::default(),
+            clients: Arc::default(),
         })
     }
 
@@ -136,6 +140,13 @@ impl Acceptor {
     #[must_use]
     pub fn checking_addresses(self, names: Arc<dyn Names>) -> Self {
         Self { names: Some(names), ..self }
+    }
+
+    /// Returns the common names of the clients whose certificate ends within 30 days, with that end. A certificate counts for
+    /// a day after a call of this function has last found it in use, or after its last handshake.
+    #[must_use]
+    pub fn ending_clients(&self, now: SystemTime) -> BTreeMap<Arc<str>, SystemTime> {
+        self.clients.ending(now)
     }
 
     /// Does the handshake of a connection that comes from `remote`; a Unix socket has no address.
@@ -175,8 +186,12 @@ impl Acceptor {
                 );
             }
         };
-        let common_name = certificate.and_then(|certificate| certificate.common_name).map(Arc::from);
-        Ok(Accepted { stream: TlsStream::new(stream), is_http2, common_name })
+        let end = certificate.as_ref().map(Certificate::not_after);
+        let common_name: Option<Arc<str>> =
+            certificate.and_then(|certificate| certificate.common_name).map(Arc::from);
+        let in_use =
+            end.map(|end| self.clients.note(common_name.clone().unwrap_or_default(), end, SystemTime::now()));
+        Ok(Accepted { stream: TlsStream::new(stream).using(in_use), is_http2, common_name })
     }
 
     /// Compares a rejection with earlier ones.

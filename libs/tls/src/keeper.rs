@@ -18,9 +18,9 @@ use crate::live::Certificate;
 /// Pause between two looks at the files.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two warnings about a certificate.
-const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Certificates that expire sooner are worth a warning.
-const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
+pub(crate) const SOON: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A TLS configuration that can be read again.
 pub trait Refresh: Send + Sync {

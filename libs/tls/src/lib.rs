@@ -1,12 +1,13 @@
 //! TLS between members and clients, with etcd's flags, files and errors.
 //!
 //! Modules: `acceptor` and `connector` do handshakes, `rejections` limits their log lines, `settings` makes their configurations, `keeper` and `live` reload them,
-//! `pem`, `identity`, `trust` and `revocation` read files, `x509` verifies certificates, `issue` makes them.
+//! `clients` remembers the certificates of clients, `pem`, `identity`, `trust` and `revocation` read files, `x509` verifies certificates, `issue` makes them.
 #![doc = include_str!("../README.md")]
 
 mod acceptor;
 mod address;
 mod allowed;
+mod clients;
 mod connector;
 mod error;
 mod files;

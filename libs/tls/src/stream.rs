@@ -7,14 +7,23 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::clients::InUse;
 use crate::text::translated;
 
 /// A TLS connection over `IO`. Errors have the texts of Go's TLS library.
-pub struct TlsStream<IO>(tokio_rustls::TlsStream<IO>);
+pub struct TlsStream<IO> {
+    inner: tokio_rustls::TlsStream<IO>,
+    _certificate: Option<InUse>,
+}
 
 impl<IO> TlsStream<IO> {
     pub(crate) fn new(stream: impl Into<tokio_rustls::TlsStream<IO>>) -> Self {
-        Self(stream.into())
+        Self { inner: stream.into(), _certificate: None }
+    }
+
+    /// Keeps the certificate of the other side in use until the connection is dropped.
+    pub(crate) fn using(self, certificate: Option<InUse>) -> Self {
+        Self { _certificate: certificate, ..self }
     }
 
     /// Gives a failed write its reason. A side that refuses the other's certificate sends an alert and closes the connection,
@@ -24,10 +33,10 @@ impl<IO> TlsStream<IO> {
         IO: AsyncRead + AsyncWrite + Unpin,
     {
         let Poll::Ready(Err(error)) = written else { return written };
-        let is_client = matches!(self.0, tokio_rustls::TlsStream::Client(_));
+        let is_client = matches!(self.inner, tokio_rustls::TlsStream::Client(_));
         let is_closed = matches!(error.kind(), io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
         // Without room in the buffer, no data is taken from later reads.
-        match Pin::new(&mut self.0).poll_read(cx, &mut ReadBuf::new(&mut [])) {
+        match Pin::new(&mut self.inner).poll_read(cx, &mut ReadBuf::new(&mut [])) {
             Poll::Ready(Err(alert)) if alert.kind() == io::ErrorKind::InvalidData => {
                 Poll::Ready(Err(translated(alert)))
             }
@@ -39,7 +48,7 @@ impl<IO> TlsStream<IO> {
 
     /// The connection below.
     pub fn io_mut(&mut self) -> &mut IO {
-        self.0.get_mut().0
+        self.inner.get_mut().0
     }
 }
 
@@ -55,13 +64,13 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<IO> {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buf).map_err(translated)
+        Pin::new(&mut self.inner).poll_read(cx, buf).map_err(translated)
     }
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<IO> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.0).poll_write(cx, buf);
+        let written = Pin::new(&mut self.inner).poll_write(cx, buf);
         self.explained(cx, written)
     }
 
@@ -70,21 +79,21 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<IO> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.0).poll_write_vectored(cx, bufs);
+        let written = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
         self.explained(cx, written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.inner.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let written = Pin::new(&mut self.0).poll_flush(cx);
+        let written = Pin::new(&mut self.inner).poll_flush(cx);
         self.explained(cx, written)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx).map_err(translated)
+        Pin::new(&mut self.inner).poll_shutdown(cx).map_err(translated)
     }
 }
 

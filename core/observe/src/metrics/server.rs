@@ -58,6 +58,8 @@ families! {
         client_requests: counters("etcd_server_client_requests_total", &["type", "client_api_version"]);
         /// The end of a TLS certificate's validity in seconds since 1970.
         certificate_expiry: gauges("stanchion_certificate_expiry_timestamp_seconds", &["file"]);
+        /// The end of a certificate that clients have used within a day, in seconds since 1970. Only for the last 30 days of its validity.
+        client_certificate_expiry: gauges("stanchion_client_certificate_expiry_timestamp_seconds", &["name"]);
         /// 1 for each part of the member's condition: starting, leaving, no-leader, learner, full-disk, alarm, second-cluster, disputed, damaged-log, covered, damaged-rows, diverged, stalled, slow-log, hung-log, hung-database or cut-off
         condition: gauges("stanchion_member_condition", &["cause"]);
         /// Free bytes on the file systems of the log and the database, whichever has fewer

@@ -36,6 +36,7 @@ pub(super) fn check(cluster: &Cluster, now: f64) -> Vec<Finding> {
                 findings.extend(log_disk(seen, metrics).or_else(|| database_disk(seen, metrics)));
                 findings.extend(peers(cluster, seen, metrics));
                 findings.extend(certificates(seen, metrics, now));
+                findings.extend(client_certificates(seen, metrics, now));
             }
             Err(reason) => findings.push(Finding::new(
                 Severity::Note,
@@ -185,6 +186,17 @@ fn certificates(seen: &Seen, metrics: &Metrics, now: f64) -> Vec<Finding> {
         Some(Finding::new(severity, "certificate", seen.name(), fact, remedy))
     };
     expiring.filter_map(finding).collect()
+}
+
+/// Names the clients whose certificate ends soon. The member reports no others.
+fn client_certificates(seen: &Seen, metrics: &Metrics, now: f64) -> Vec<Finding> {
+    let finding = |(name, end): (&str, f64)| {
+        let days = ((end - now) / DAY).max(0.0);
+        let fact = format!("the client {name:?} uses a certificate that expires in {days:.0} days");
+        let remedy = "give that program a renewed certificate, and let it connect again";
+        Finding::new(Severity::Warning, "certificate", seen.name(), fact, remedy)
+    };
+    metrics.by_label("stanchion_client_certificate_expiry_timestamp_seconds", "name").map(finding).collect()
 }
 
 /// Reports a large number of old revisions, which indicates that no compaction runs.

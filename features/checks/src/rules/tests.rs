@@ -547,6 +547,19 @@ fn mistakes_are_found_in_the_metrics() {
     }
     expect(
         Warning,
+        "certificate",
+        "the client \"billing\" uses a certificate that expires in 5 days",
+        |cluster| {
+            let end = NOW + 5.0 * 86_400.0;
+            measure(
+                cluster,
+                0,
+                &format!("stanchion_client_certificate_expiry_timestamp_seconds{{name=\"billing\"}} {end}\n"),
+            );
+        },
+    );
+    expect(
+        Warning,
         "no-compaction",
         "20000 revisions are kept for 50 keys; the last compaction was never",
         |cluster| {

@@ -57,6 +57,43 @@ async fn clients_show_certificates_and_rejections_are_logged() {
     assert!(line.contains("\"remote-addr\":\"127.0.0.1:"), "{line}");
 }
 
+#[tokio::test]
+async fn a_metric_names_the_client_whose_certificate_ends_soon() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Issuer::generate("CN=authority", 100 * DAY).unwrap();
+    let issuer = Issuer::open(&authority).unwrap();
+    let write = |name: &str, text: &str| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        dir.path().join(name)
+    };
+    let trusted_ca_file = write("ca.pem", &authority.certificate);
+    let settings = |name: &str, purpose, days: u32| {
+        let issued = issuer.issue(&format!("CN={name}"), purpose, days * DAY).unwrap();
+        let (cert_file, key_file) =
+            (write(name, &issued.certificate), write(&format!("{name}-key"), &issued.key));
+        Settings { cert_file, key_file, trusted_ca_file: trusted_ca_file.clone(), ..Settings::default() }
+    };
+    let hosts = ["127.0.0.1".to_owned()];
+    let own = settings("member", Purpose::Server(&hosts), 100);
+    let flags = [
+        "--listen-client-urls=https://127.0.0.1:0".to_owned(),
+        format!("--cert-file={}", own.cert_file.display()),
+        format!("--key-file={}", own.key_file.display()),
+        format!("--trusted-ca-file={}", trusted_ca_file.display()),
+    ];
+    let server = Server::start(dir.path(), &flags.each_ref().map(String::as_str));
+    let [sound, ending] = [("sound", 100), ("ending", 5)]
+        .map(|(name, days)| Connector::new(settings(name, Purpose::Client, days)).unwrap());
+    get(&server.address, &sound, "/version").await.unwrap();
+    get(&server.address, &ending, "/version").await.unwrap();
+    let metrics = crate::cluster::eventually("the metric", async || {
+        let metrics = get(&server.address, &sound, "/metrics").await.unwrap();
+        metrics.contains("certificate_expiry_timestamp_seconds{name=\"ending\"}").then_some(metrics)
+    });
+    assert!(!metrics.await.contains("name=\"sound\""));
+}
+
 /// Java's client pings every 30 s. etcd limits pings only where a gRPC server handles the connection itself.
 #[tokio::test]
 async fn clients_may_ping_often_over_tls() {

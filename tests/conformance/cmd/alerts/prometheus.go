@@ -35,7 +35,9 @@ type prometheus struct {
 }
 
 // monitoring returns the path of a shipped file.
-func monitoring(name string) string { return filepath.Join(harness.Root(), "..", "..", "deploy", "monitoring", name) }
+func monitoring(name string) string {
+	return filepath.Join(harness.Root(), "..", "..", "deploy", "monitoring", name)
+}
 
 var (
 	duration = regexp.MustCompile(`(\[|for: )(\d+)m\b`)
