@@ -36,6 +36,8 @@ type cluster struct {
 	endLoad context.CancelFunc
 	// archive is the target of the continuous backup. etcd has none.
 	archive string
+	// isSplit: the last member has another target.
+	isSplit bool
 }
 
 func newCluster(job string) *cluster {
@@ -45,10 +47,13 @@ func newCluster(job string) *cluster {
 func (c *cluster) start(dir, release string) error {
 	c.Cluster = &members.Cluster{Dir: dir}
 	c.archive = dir + "/archive"
-	if err := os.MkdirAll(c.archive, 0o755); err != nil {
-		return err
-	}
 	for i := range 3 {
+		if i == 2 && c.isSplit {
+			c.archive += "-other"
+		}
+		if err := os.MkdirAll(c.archive, 0o755); err != nil {
+			return err
+		}
 		m, err := members.New(dir, fmt.Sprintf("m%d", i), release)
 		if err != nil {
 			return err

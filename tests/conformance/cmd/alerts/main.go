@@ -4,16 +4,20 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"stanchion.invalid/conformance/internal/harness"
+	"stanchion.invalid/conformance/internal/members"
 )
 
 // quiet is the time in which a healthy cluster under load must not raise an alert.
 const quiet = 3 * time.Second
+
+const backupDiffers = "EtcdBackupDiffers"
 
 func main() {
 	harness.Run("alerts", func(j *harness.Judge) error {
@@ -28,6 +32,15 @@ func main() {
 			}
 			targets[c.job] = c.addresses()
 		}
+		// A follower looks for the archive only after its start, so this fault has a cluster of its own.
+		split := newCluster("stanchion-split")
+		split.isSplit = true
+		defer split.end()
+		if err := split.start(j.Temp(split.job), harness.Ours); err != nil {
+			return err
+		}
+		split.endLoad()
+		targets[split.job] = split.addresses()
 		p, rules, err := startPrometheus(j.Temp("prometheus"), targets)
 		if err != nil {
 			return err
@@ -40,14 +53,26 @@ func main() {
 			c.prometheus = p
 			running.Go(func() { c.judge(j) })
 		}
+		running.Go(func() {
+			j.Check(split.namesLastMember(p), "a member with another archive raises %s", backupDiffers)
+			split.End()
+		})
 		running.Wait()
 		for _, rule := range rules {
-			if !slices.ContainsFunc(slices.Concat(faults...), func(f fault) bool { return slices.Contains(f.alerts, rule) }) {
+			if rule != backupDiffers && !slices.ContainsFunc(slices.Concat(faults...), func(f fault) bool { return slices.Contains(f.alerts, rule) }) {
 				j.Check(errors.New("no fault tests it"), "%s", rule)
 			}
 		}
 		return nil
 	})
+}
+
+// namesLastMember waits until the alert about the archive fires for the last member, and for no other one.
+func (c *cluster) namesLastMember(p *prometheus) error {
+	firing := fmt.Sprintf(`ALERTS{alertname=%q, alertstate="firing", job=%q`, backupDiffers, c.job)
+	last := c.addresses()[2]
+	alone := fmt.Sprintf(`%s, instance=%q} unless on (job) %s, instance!=%q}`, firing, last, firing, last)
+	return members.Retry(2*time.Minute, func() error { return p.awaitData(alone) })
 }
 
 // dashboard checks that each query of the dashboard has data of each cluster.
