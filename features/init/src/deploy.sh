@@ -4,6 +4,7 @@
 # It installs new machines, adds members and renews certificates. A new machine needs the settings of a present member.
 #   --remove     permits the removal of this member, which admin/members no longer has
 #   --replace    installs this certificate also if it has other names or authorities than that of the machine
+# It ends by checking that each member runs, and has the same directory for the backup.
 # `stanchion init` rewrites this script.
 set -eu
 usage() {
@@ -119,12 +120,27 @@ MESSAGE
     return 1
 }
 
-failed= lost=
+failed= lost= mark=--mark=$(date +%s)-$$
 for name in "$@"; do
     host=$(host_of "$name")
-    fits "$name" "$host" && send "$host" "install$leaving$replaced" -C "$name" . || failed="$failed $name"
+    fits "$name" "$host" && send "$host" "install $mark$leaving$replaced" -C "$name" . && mark=--find=${mark#*=} ||
+        failed="$failed $name"
 done
 [ -z "$failed" ] || {
     echo "deploy: not complete:$failed. Correct the cause above, and run: $0$options$failed" >&2
     exit 1
 }
+
+# The service is active when its member serves, which needs a majority.
+seconds=60 idle=
+for name in "$@"; do
+    until [ "$(ssh -n -o ConnectTimeout=10 "$login$(host_of "$name")" 'systemctl is-active stanchion')" = active ]; do
+        [ $((seconds -= 2)) -ge 0 ] || { idle="$idle $name" && break; }
+        sleep 2
+    done
+done
+[ -z "$idle" ] || {
+    echo "deploy: all files are installed, but these members do not serve:$idle. Their logs: journalctl -u stanchion" >&2
+    exit 1
+}
+echo "These members serve:" "$@"

@@ -1,10 +1,12 @@
 #!/bin/sh
 # Makes this machine the member of this folder, which `stanchion init` has written. Needs root and the package stanchion.
-#   install [--leave] [NAME=HOST]... [FILE]...
+#   install [--leave] [--mark=TEXT | --find=TEXT] [NAME=HOST]... [FILE]...
 # A later run renews the certificates and updates the list of members, without a restart. It keeps keys, passwords and settings,
 # but adds those of `stanchion init backup`. The folder may be outdated, so other changes need an argument:
 #   NAME=HOST    this member may be removed from the list
 #   FILE         this certificate may get other names or authorities
+#   --mark=TEXT  leaves this mark in the directory of the backup
+#   --find=TEXT  fails at the end if that directory lacks the mark
 #   --leave      updates only the list, on a machine whose member is removed
 set -eu
 cd "$(dirname "$0")"
@@ -99,10 +101,14 @@ if has_settings $to/stanchion.conf && { [ -e $to/backup.keys ] || grep -q '^[[:s
 fi
 if [ "${backup#/}" != "$backup" ]; then
     [ -d "$backup" ] || refuse "$backup is missing. Mount the directory for the backup on each machine."
-    # An empty directory of root is a new one. A file server may refuse the change.
-    find "$backup/" -maxdepth 0 -empty -user root -exec chown etcd {} + || true
+    # An empty directory of root is a new one. A file server may refuse the change. A directory that only awaits its mount must stay
+    # closed, or the member would begin a second archive there.
+    if mountpoint -q "$backup" || [ "$(entries members | wc -l)" = 1 ]; then
+        find "$backup/" -maxdepth 0 -empty -user root -exec chown etcd {} + || true
+    fi
     runuser -u etcd -- test -w "$backup" ||
-        refuse "the user etcd cannot write $backup. It needs this right, and the same id on all machines; here it has $(id -u etcd)."
+        refuse "the user etcd cannot write $backup. Check that it is mounted. Then give etcd this right, and the same id on all" \
+            "machines; here it has $(id -u etcd)."
 fi
 
 # Until the settings are installed, no member uses the certificates of this machine.
@@ -151,4 +157,15 @@ else
     systemctl --no-block restart stanchion
     echo "$name is starting. Its log: journalctl -u stanchion"
 fi
+
+# The first machine of a `deploy` leaves a mark in the archive, and the others look for it. A mount may hang.
+archive=$(cd $to && setting BACKUP_TO | tr -d "\"'\r")
+in_archive() { [ "${archive#/}" = "$archive" ] || runuser -u etcd -- timeout 20 sh -c "$1" "$archive/.deploy" "$2"; }
+for argument in "$@"; do
+    case $argument in
+        --mark=*) in_archive 'echo "$1" >"$0"' "${argument#*=}" || refuse "$name cannot write $archive. Check its mount." ;;
+        --find=*) in_archive 'grep -qsxF "$1" "$0"' "${argument#*=}" ||
+            refuse "$archive of $name is another directory than on the first machine. Check the mounts of both." ;;
+    esac
+done
 [ -z "$kept" ] || refuse "$name has all files except:$kept"

@@ -200,9 +200,11 @@ fn deploy_refuses_a_former_list() {
 /// does not answer. `ssh` runs its command and the script `install` with the paths of that folder.
 const MACHINES: &str = r#"
     id() { echo 0; }
-    chown() { :; }
+    mountpoint() { [ -e "$root/mounted" ]; }
+    find() { : >"$root/opened"; }
     sync() { :; }
-    runuser() { :; }
+    sleep() { :; }
+    runuser() { shift 3 && "$@"; }
     hostname() { cat "$root/addresses" 2>/dev/null || echo "${root##*/} "; }
     date() { cat "$root/clock" 2>/dev/null || command date "$@"; }
     install() { shift 4 && cp "$@"; }
@@ -378,7 +380,36 @@ fn deploy_names_a_stopped_member() {
     site.deploy(&["a"]).unwrap();
     assert!(!site.deploy(&["a"]).unwrap().contains("stopped"));
     fs::write(site.machine(1).join("state"), "inactive\n").unwrap();
-    assert!(site.deploy(&["a"]).unwrap().contains("a is stopped"));
+    let complaint = site.deploy(&["a", "b"]).unwrap_err();
+    assert!(complaint.contains("a is stopped") && complaint.contains("do not serve: a."), "{complaint}");
+}
+
+#[test]
+fn deploy_names_the_machine_with_another_archive() {
+    let site = Site::new();
+    let [shared, local] = ["shared", "local"].map(|name| site.0.path().join(name));
+    for directory in [&shared, &local] {
+        fs::create_dir(directory).unwrap();
+    }
+    init(&site.0, &format!("backup {}", shared.display())).unwrap();
+    assert!(site.deploy(&[]).unwrap().contains("These members serve: a b c"));
+    append(&site.settings(2), &format!("ETCD_BACKUP_TO={}\n", local.display()));
+    let complaint = site.deploy(&[]).unwrap_err();
+    assert!(
+        complaint.contains("local of b is another directory") && complaint.contains("not complete: b."),
+        "{complaint}"
+    );
+}
+
+#[test]
+fn install_opens_only_a_mounted_directory_for_the_backup() {
+    let site = Site::new();
+    let archive = site.0.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    init(&site.0, &format!("backup {}", archive.display())).unwrap();
+    append(&site.machine(1).join("mounted"), "");
+    site.deploy(&[]).unwrap();
+    assert_eq!([1, 2].map(|machine| site.machine(machine).join("opened").exists()), [true, false]);
 }
 
 #[test]
