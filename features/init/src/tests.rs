@@ -199,6 +199,7 @@ fn deploy_refuses_a_former_list() {
 /// Functions that stand for the programs that need root or a network. Each machine is a folder below `machines`, and one without a folder
 /// does not answer. `ssh` runs its command and the script `install` with the paths of that folder.
 const MACHINES: &str = r#"
+    root=
     id() { echo 0; }
     mountpoint() { [ -e "$root/mounted" ]; }
     find() { : >"$root/opened"; }

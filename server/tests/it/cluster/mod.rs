@@ -270,7 +270,7 @@ fn founders(count: usize, dir: &Path, more: &[(&str, &str)]) -> Vec<Member> {
 /// Repeats `check` until it returns a value. Use it for the state of other processes, and for requests that a
 /// cluster rejects temporarily, such as writes without a leader. To wait for an exit or a log line, use
 /// [`Member::ended`] or [`Member::until_said`].
-async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
+pub(crate) async fn eventually<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + SOON;
     loop {
         if let Some(found) = check().await {

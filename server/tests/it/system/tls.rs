@@ -1,6 +1,8 @@
 //! Tests of TLS on the client port.
 
-use stanchion_tls::{Authority, Connector, Settings};
+use std::time::Duration;
+
+use stanchion_tls::{Authority, Connector, Issuer, Purpose, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
