@@ -1,4 +1,4 @@
-//! Measures the figures of `docs/recipes.md`. The clients run in this process. `ETCDCTL_ENDPOINTS` names an empty cluster,
+//! Measures the figures of `README.md`. The clients run in this process. `ETCDCTL_ENDPOINTS` names an empty cluster,
 //! because a test cluster does not sync its files.
 
 use std::time::{Duration, Instant};

@@ -5,7 +5,7 @@
 //!
 //!     cargo test --workspace --test faults -- --ignored _in_
 //!
-//! `docs/recipes.md` has the commands that measure its figures.
+//! `README.md` has the commands that measure its figures.
 
 mod exclusion;
 mod figures;
