@@ -10,6 +10,7 @@ use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::calls::forward::fence::Fence;
 use crate::connection::account::{Account, StreamAccount};
 
 /// Name of a user, else of a certificate, else an address without its port. All connections of a client have the same.
@@ -52,6 +53,7 @@ pub(crate) enum Outlet {
 pub(crate) struct OpenTunnel {
     pub(crate) substitute: u64,
     pub(crate) sender: SendRequest<tonic::body::Body>,
+    pub(crate) fence: Fence,
     pub(crate) _permit: Arc<OwnedSemaphorePermit>,
 }
 

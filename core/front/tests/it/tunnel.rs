@@ -293,6 +293,35 @@ async fn a_waiting_login_gets_the_response_of_the_substitute() {
 }
 
 #[tokio::test]
+async fn a_former_tunnel_finishes_its_calls_unless_one_of_its_writes_is_given_up() {
+    for gives_up in [false, true] {
+        let pair = Pair::new().await;
+        let (release, held) = tokio::sync::watch::channel(false);
+        pair.substitute.0.lock().unwrap().hold_proposals = Some(held);
+        pair.block(Some(2), false).await;
+        let client = pb::kv_client::KvClient::new(pair.connect("grpc-go/1"));
+        let [first, second] = ["a", "b"].map(|key| {
+            let mut client = client.clone();
+            tokio::spawn(async move { client.put(put(key, "v")).await })
+        });
+        while pair.substitute.0.lock().unwrap().proposed.len() < 2 {
+            tokio::task::yield_now().await;
+        }
+        pair.fake.0.lock().unwrap().diversion = None;
+        pair.front.clone().follow_condition().await;
+        if gives_up {
+            first.abort();
+        } else {
+            release.send_replace(true);
+        }
+        assert_eq!(
+            second.await.unwrap().map(drop).map_err(|it| it.code()),
+            if gives_up { Err(Code::Unavailable) } else { Ok(()) }
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_repeated_call_keeps_its_deadline() {
     let pair = Pair::new().await;
     for fake in [&pair.fake, &pair.substitute] {

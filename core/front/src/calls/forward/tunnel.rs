@@ -1,7 +1,7 @@
 //! Opens the tunnel of a client connection to a substitute, which serves it like a connection of that client.
 
 use std::convert::Infallible;
-use std::pin::pin;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::Builder;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use prost::Message;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, TIMEOUT};
@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
 
+use super::fence::Fence;
 use super::tokens::{TOKEN_USER, adopt_token, attest_token, attest_user};
 use crate::calls::admission::{TOKEN, token_caller};
 use crate::calls::codec::{Decoder, Kind};
@@ -72,7 +73,8 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
     let stream = front.backend.member()?.open_tunnel(substitute, client).await?;
     // The connection and its upgrade take one round trip each.
     let window = stream_window(front.limits.client_memory, began.elapsed() / 2);
-    let (sender, connection) = Builder::new(TokioExecutor::new())
+    let fence = Fence::default();
+    let (sender, connection) = Builder::new(fence.clone())
         .timer(TokioTimer::new())
         .initial_stream_window_size(window as u32)
         .initial_connection_window_size((STREAM_WINDOW.1 * UNREAD_STREAMS) as u32)
@@ -85,20 +87,21 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
         .handshake(TokioIo::new(stream))
         .await
         .map_err(RpcError::unknown)?;
-    let outlet = Arc::downgrade(origin.outlet());
+    let (outlet, retiring) = (Arc::downgrade(origin.outlet()), fence.clone());
     tokio::spawn(async move {
-        // This future ends with the last sender.
-        let mut connection = pin!(connection);
-        tokio::select! {
-            _ = &mut connection => return,
-            () = front.forwarding.until(|policy| policy.substitute.is_none()) => {}
-        }
-        if let Some(outlet) = outlet.upgrade() {
-            *outlet.lock().await = Outlet::Unused;
-        }
-        drop(connection.await);
+        let retire = async {
+            front.forwarding.replaced(substitute).await;
+            retiring.retire();
+            front.forwarding.until(|policy| policy.substitute.is_none()).await;
+            if let Some(outlet) = outlet.upgrade() {
+                *outlet.lock().await = Outlet::Unused;
+            }
+            pending().await
+        };
+        // The connection ends with its last sender.
+        tokio::select! { biased; () = retire => {}, _ = connection => {} }
     });
-    Ok(OpenTunnel { substitute, sender, _permit: Arc::new(permit) })
+    Ok(OpenTunnel { substitute, sender, fence, _permit: Arc::new(permit) })
 }
 
 /// Adds the gRPC prefix to a message.
@@ -142,7 +145,8 @@ pub(super) async fn exchange(
         attest_user(request.headers_mut(), 0, &user);
     }
     front.tell_floor(request.headers_mut());
-    let response = tunnel.sender.try_send_request(request).await;
+    let may_write = request.uri().path() != RANGE;
+    let response = tunnel.fence.guard(may_write, tunnel.sender.try_send_request(request)).await;
     let mut response =
         response.map_err(|error| if error.message().is_some() { NOT_SERVING_YET } else { TIMEOUT })?;
     *response.version_mut() = http::Version::default();
