@@ -189,7 +189,6 @@ pub struct Front {
     tracer: OnceLock<Tracer>,
     services: Vec<Arc<dyn HttpService>>,
     reserved: calls::reserved::Reserved,
-    request_counters: calls::admission::RequestCounters,
     forwarding: calls::forward::Forwarding,
     /// The streams without an end of their own must end.
     is_stopping: tokio::sync::watch::Sender<bool>,
@@ -237,7 +236,6 @@ impl Front {
                     .collect(),
             ),
             services,
-            request_counters: calls::admission::RequestCounters::default(),
             forwarding: calls::forward::Forwarding::default(),
             is_stopping: tokio::sync::watch::Sender::default(),
         })

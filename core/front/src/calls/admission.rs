@@ -1,7 +1,7 @@
 //! Admission of calls: checks that do not need the request, and the caller's credentials.
 
 use std::any::Any;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
@@ -20,7 +20,7 @@ use crate::connection::origin::Origin;
 use crate::flows::{Permit, Requester};
 use stanchion_member::refusal::{INVALID_CLIENT_API_VERSION, LEARNER, NO_LEADER, RpcError};
 use stanchion_member::{Caller, ForwardedCall, SeenRevision};
-use stanchion_observe::metrics::{IntCounter, Metrics};
+use stanchion_observe::metrics::Metrics;
 
 // Constants, because every call looks these headers up.
 const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
@@ -71,27 +71,14 @@ pub(crate) struct Call {
     pub(crate) seen: Option<SeenRevision>,
 }
 
-/// The counters for the first kinds of calls and versions of clients. A lookup by labels needs a lock and two hashes.
-#[derive(Default)]
-pub(crate) struct RequestCounters([OnceLock<(&'static str, String, IntCounter)>; 8]);
-
-impl RequestCounters {
-    fn count(&self, metrics: &Metrics, kind: &'static str, version: &str) {
-        // Only valid versions become metric labels, so that clients cannot create arbitrary ones.
-        let version = if version.len() <= 8 { version } else { "unknown" };
-        let look_up = || {
-            let known = version.is_empty() || Version::parse(version).is_some();
-            metrics.server.client_requests.with_label_values(&[kind, if known { version } else { "unknown" }])
-        };
-        for slot in &self.0 {
-            let (its_kind, its_version, counter) = slot.get_or_init(|| (kind, version.to_owned(), look_up()));
-            if *its_kind == kind && its_version.as_str() == version {
-                counter.inc();
-                return;
-            }
-        }
-        look_up().inc();
-    }
+/// Counts a call. Only valid versions become labels, so that clients cannot create arbitrary ones.
+fn count(metrics: &Metrics, kind: &str, version: &str) {
+    let is_valid = version.len() <= 8 && (version.is_empty() || Version::parse(version).is_some());
+    metrics
+        .server
+        .client_requests
+        .with_label_values(&[kind, if is_valid { version } else { "unknown" }])
+        .inc();
 }
 
 /// Returns the caller identified by the token in the metadata. The certificate is ignored, because requests
@@ -158,7 +145,7 @@ impl Front {
                 std::str::from_utf8(version.as_bytes()).map_err(|_| INVALID_CLIENT_API_VERSION)?
             }
         };
-        self.request_counters.count(&self.metrics, kind, version);
+        count(&self.metrics, kind, version);
         if needs_leader
             && standing.leader == 0
             && self.forwarding.policy().relays_from(Class::of(route)).is_none()
@@ -200,17 +187,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_counted_also_beyond_the_cached_versions() {
-        let (metrics, counters) = (Metrics::new(false).unwrap(), RequestCounters::default());
+    fn requests_are_counted_by_their_version_if_it_is_valid() {
+        let metrics = Metrics::new(false).unwrap();
         let total = |kind: &str, version: &str| {
             metrics.server.client_requests.with_label_values(&[kind, version]).get()
         };
         for minor in 0..10 {
             let version = format!("3.{minor}");
             for kind in ["unary", "stream", "unary"] {
-                counters.count(&metrics, kind, &version);
+                count(&metrics, kind, &version);
             }
-            counters.count(&metrics, "unary", &format!("x{minor}"));
+            count(&metrics, "unary", &format!("x{minor}"));
             assert_eq!((total("unary", &version), total("stream", &version)), (2, 1));
         }
         assert_eq!(total("unary", "unknown"), 10);
