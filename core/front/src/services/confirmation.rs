@@ -1,4 +1,4 @@
-//! Holds back the confirmation of a watcher that starts in the past, until its first response is ready.
+//! Holds back the confirmation of a watcher that starts in the past, until its first response or the next request.
 //!
 //! As in etcd, a confirmation has the store's revision, and some clients resume a watcher there until they get events. They would
 //! skip the history if the stream ended in between, as at a damaged row.
@@ -10,7 +10,7 @@ use std::time::Duration;
 use stanchion_api::etcdserverpb::WatchResponse;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Total time for which the confirmations of a stream may wait. Later requests wait too, so their watchers cannot share a scan.
+/// Total time for which the confirmations of a stream may wait. Some clients create their next watcher only after one.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The place for the one confirmation that a stream holds back.

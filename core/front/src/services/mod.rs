@@ -12,7 +12,6 @@ pub(crate) mod lease;
 pub(crate) mod maintenance;
 pub(crate) mod watch;
 mod watch_output;
-mod watch_requests;
 
 /// Defines handlers that propose the request with its original bytes.
 macro_rules! proposed {

@@ -2,31 +2,30 @@
 //! deliveries. The member finds the events.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::stream;
 use futures_util::task::AtomicWaker;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::etcdserverpb::watch_request::RequestUnion;
+use stanchion_sync::Mutex;
 use tokio::sync::oneshot;
-use tokio::task::yield_now;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
-use tokio_stream::Stream;
 use tonic::{Code, Status};
 
 use crate::calls::admission::Call;
 use crate::calls::forward::watches::Relay;
 use crate::calls::spans::WatcherSpans;
-use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{LARGE, Prefix, Requester, Resource};
 use crate::services::confirmation::HeldConfirmation;
 use crate::services::fan_out::Keys;
 use crate::services::watch_output::{Cut, Item, Pace, Parts, joined, key_of, revision_of};
-use crate::services::watch_requests::{Arrival, Arrivals, LATE, arrivals};
 use crate::{Front, Inbound, Outbound};
 use stanchion_member::refusal::{COMPACTED, RpcError, STOPPED};
 use stanchion_member::{
@@ -41,11 +40,21 @@ pub(crate) async fn watch(
     call: Call,
     requests: Inbound<pb::WatchRequest>,
 ) -> Result<Outbound<pb::WatchResponse>, RpcError> {
-    Ok(Box::pin(Session::new(front, call, requests)?))
+    let session = Arc::new(Mutex::new(Session::new(front, call, requests)?));
+    let weak = Arc::downgrade(&session);
+    let reader = poll_fn(move |context| weak.upgrade().map_or(Poll::Ready(()), |it| it.lock().read(context)));
+    let reader = JoinSet::from_iter([reader]);
+    Ok(Box::pin(stream::poll_fn(move |context| {
+        let _ends_with_the_stream = &reader;
+        session.lock().respond(context)
+    })))
 }
 
 /// Number of waiting deliveries from which a stream [lags](joined); fewer suffice if they are large.
 const LAGGING: usize = 16;
+
+/// Number of queued responses without events at which no further request is read. etcd has 16.
+const RESPONSES_MAX: usize = 128;
 
 /// Size of the queued events at which no further delivery is taken, in bytes. The member limits the memory for
 /// events that it holds, but not for those that it has delivered.
@@ -56,8 +65,8 @@ const EVENT_WORK: usize = 8;
 
 /// A watch stream: processes the client's requests and the member's deliveries.
 ///
-/// It runs only when the connection polls for the next response. So concurrent events are written together,
-/// and the only memory of a slow client is the member's queue.
+/// It takes deliveries only when the connection polls for the next response. So concurrent events are written together, and those
+/// of a slow client stay in the member's queue. A task reads the requests, so they take effect even while the client reads nothing.
 struct Session {
     front: Arc<Front>,
     caller: Caller,
@@ -70,8 +79,8 @@ struct Session {
     /// New watcher that needs an answer of the cluster: a proxy's permission, or a sick member's revision. Later requests
     /// wait for it.
     permitting: Option<(Answer<Option<i64>>, pb::WatchCreateRequest)>,
-    /// The stream continues after their end.
-    requests: Arrivals,
+    /// `None` after the client has closed its sending side. The stream continues.
+    requests: Option<Inbound<pb::WatchRequest>>,
     /// Cancelled watchers of which the member still has deliveries. Those are dropped.
     cancelled: Vec<i64>,
     /// The ranges of the watchers of several keys.
@@ -89,8 +98,8 @@ struct Session {
     owes_progress: bool,
     /// The task that polls the stream.
     task: Arc<AtomicWaker>,
-    /// Wake-ups by the requests and the timers. Most polls are for deliveries only.
-    for_others: WakeFlag,
+    /// The task that reads the requests, while it waits for room in `output`.
+    reader: Option<Waker>,
     ended: bool,
     relay: Option<Relay>,
     /// `None` unless the call is sampled.
@@ -104,10 +113,11 @@ fn progress_interval(front: &Front) -> Duration {
     base + base / 10 * (front.backend.next_id() % 1000) as u32 / 1000
 }
 
-impl Stream for Session {
-    type Item = Result<Encoded<pb::WatchResponse>, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+impl Session {
+    fn respond(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Encoded<pb::WatchResponse>, Status>>> {
         // Each wake-up removes the waker, also one that arrives late. The poll after it registers the waker again.
         self.task.register(context.waker());
         loop {
@@ -122,7 +132,7 @@ impl Stream for Session {
                 return Poll::Ready(Some(Ok(self.next_of(cut))));
             }
             let Some(item) = self.output.pop_front() else {
-                if self.advance(context) || self.notify_relay() || self.take_relayed(context) {
+                if self.take_deliveries(context) || self.notify_relay() || self.take_relayed(context) {
                     continue;
                 }
                 // Frees the buffer, so that an idle stream uses no memory for it.
@@ -130,7 +140,10 @@ impl Stream for Session {
                 return Poll::Pending;
             };
             match item {
-                Item::Response(response) => return Poll::Ready(Some(Ok(response.into()))),
+                Item::Response(response) => {
+                    self.reader.take().into_iter().for_each(Waker::wake);
+                    return Poll::Ready(Some(Ok(response.into())));
+                }
                 Item::Events(parts) => {
                     if let Some(cut) = self.build(parts) {
                         return Poll::Ready(Some(Ok(self.next_of(cut))));
@@ -143,9 +156,7 @@ impl Stream for Session {
             }
         }
     }
-}
 
-impl Session {
     fn new(front: Arc<Front>, call: Call, requests: Inbound<pb::WatchRequest>) -> Result<Session, RpcError> {
         let response_bytes = front.limits.max_message_bytes();
         let (control, deliveries) = match front.backend.upstream() {
@@ -162,7 +173,6 @@ impl Session {
         let task = Arc::default();
         let relay = Relay::new(&front, &call, &task);
         Ok(Session {
-            requests: arrivals(front.clone(), requests),
             front,
             caller: call.caller.clone(),
             requester: call.requester.clone(),
@@ -170,6 +180,7 @@ impl Session {
             control,
             deliveries,
             permitting: None,
+            requests: Some(requests),
             cancelled: Vec::new(),
             ranges: HashMap::new(),
             replayed_until: 0,
@@ -179,7 +190,7 @@ impl Session {
             ticks,
             serves_relay,
             owes_progress: false,
-            for_others: WakeFlag::new(&task),
+            reader: None,
             task,
             ended: false,
             relay,
@@ -260,45 +271,41 @@ impl Session {
         response
     }
 
-    /// Processes input from the client, the member and the timers. Returns `false` if there was none.
-    fn advance(&mut self, context: &mut Context<'_>) -> bool {
-        let has_other = self.for_others.is_woken() && self.take_others(context);
-        let has_delivery = self.take_deliveries(context);
-        has_other || has_delivery
+    /// Processes the requests and the timers. It never ends.
+    fn read(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        while self.take_request(context) || self.take_tick(context) {
+            self.task.wake();
+        }
+        Poll::Pending
     }
 
-    fn take_others(&mut self, context: &mut Context<'_>) -> bool {
-        self.for_others.take();
-        let has_request = self.take_request(context);
-        let has_tick = self.ticks.poll_tick(&mut self.for_others.context()).is_ready();
+    fn take_tick(&mut self, context: &mut Context<'_>) -> bool {
+        let has_tick = self.ticks.poll_tick(context).is_ready();
         if has_tick && !self.front.is_below_floor() {
             self.control.progress_tick();
             self.owes_progress = self.serves_relay;
         }
-        if has_request || has_tick {
-            // There may be more.
-            self.for_others.set();
-        }
-        has_request || has_tick
+        has_tick || self.confirmation.is_overdue(context) && self.confirm_held()
     }
 
     fn take_request(&mut self, context: &mut Context<'_>) -> bool {
-        if let Some(id) = self.confirmation.watch_id() {
-            return self.confirmation.is_overdue(&mut self.for_others.context()) && self.confirm(id);
-        }
         if let Some((permitted, _)) = &mut self.permitting {
-            let permitted = permitted.as_mut().poll(&mut self.for_others.context());
-            let Poll::Ready(permitted) = permitted else { return false };
+            let Poll::Ready(permitted) = permitted.as_mut().poll(context) else { return false };
             if let Some((_, create)) = self.permitting.take() {
                 self.create_after(permitted, create);
             }
             return true;
         }
-        let next = self.requests.poll_recv(&mut self.for_others.context());
-        let Poll::Ready(Some(arrival)) = next else { return false };
-        match *arrival {
-            (Ok(request), arrived) => self.request(request, arrived, context),
-            (Err(status), _) => self.output.push_back(Item::End(status)),
+        if self.output.iter().filter(|item| matches!(item, Item::Response(_))).count() >= RESPONSES_MAX {
+            self.reader = Some(context.waker().clone());
+            return false;
+        }
+        let Some(requests) = &mut self.requests else { return false };
+        match requests.as_mut().poll_next(context) {
+            Poll::Pending => return false,
+            Poll::Ready(None) => self.requests = None,
+            Poll::Ready(Some(Ok(request))) => self.request(request.message, context),
+            Poll::Ready(Some(Err(status))) => self.output.push_back(Item::End(status)),
         }
         true
     }
@@ -327,9 +334,11 @@ impl Session {
         taken > 0
     }
 
-    fn request(&mut self, request: pb::WatchRequest, arrived: Arrival, context: &mut Context<'_>) {
+    fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
+        // Responses have the order of their requests.
+        self.confirm_held();
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create(create, arrived),
+            Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
             // As with etcd, a client must repeat a request that gets no answer.
             Some(RequestUnion::ProgressRequest(_)) if self.front.is_below_floor() => {
@@ -341,7 +350,7 @@ impl Session {
     }
 
     /// Creates a watcher. The audit log records it like a call.
-    fn create(&mut self, mut create: pb::WatchCreateRequest, arrived: Arrival) {
+    fn create(&mut self, mut create: pb::WatchCreateRequest) {
         if self.front.forwarding.policy().refuses_keys() {
             // The client would resume at the revision of the confirmation, which the other members do not share.
             // The stream ends after the last deliveries of its watchers.
@@ -352,14 +361,14 @@ impl Session {
         }
         match self.front.begin_watcher(&self.caller, &self.requester.origin, &create) {
             Ok(line) => {
-                let code = self.create_unrecorded(create, arrived);
+                let code = self.create_unrecorded(create);
                 self.front.end_line(line, code, 0);
             }
             Err(refusal) => _ = self.refuse(Code::Unavailable, refusal.go_text()),
         }
     }
 
-    fn create_unrecorded(&mut self, create: pb::WatchCreateRequest, (time, revision): Arrival) -> Code {
+    fn create_unrecorded(&mut self, create: pb::WatchCreateRequest) -> Code {
         if create.start_revision < 0 {
             return self.refuse(COMPACTED.code, COMPACTED.message.into_owned());
         }
@@ -379,9 +388,9 @@ impl Session {
             self.permitting = Some((Box::pin(async { permitted.await.map(|()| None) }), create));
             return Code::Ok;
         }
-        let is_late = time.elapsed() >= LATE || self.front.is_below_floor();
-        let current = (create.start_revision == 0 && is_late).then_some(revision);
-        self.create_permitted(create, current)
+        let shown = (create.start_revision == 0 && self.front.is_below_floor())
+            .then(|| self.front.shown_header().revision);
+        self.create_permitted(create, shown)
     }
 
     /// Creates a watcher after the cluster has answered.
@@ -396,7 +405,7 @@ impl Session {
         }
     }
 
-    /// With `current`, the watcher starts after that revision instead of the store's.
+    /// With `current`, the watcher starts after that revision of another member.
     fn create_permitted(&mut self, create: pb::WatchCreateRequest, current: Option<i64>) -> Code {
         let traced = self.spans.as_mut().map(|spans| (spans, create.clone()));
         let range: Option<Keys> = (!create.range_end.is_empty())
@@ -425,7 +434,7 @@ impl Session {
                 if let Some((spans, create)) = traced {
                     spans.begin(created.id, &create);
                 }
-                // Only this task reads deliveries, so none of this watcher can precede this response.
+                // The session is locked, so no delivery for this watcher can precede this response.
                 let header = Some(match current {
                     Some(current) => self.front.backend.header(current),
                     None if create.start_revision > 0 && self.front.is_below_floor() => {
@@ -461,9 +470,11 @@ impl Session {
     fn confirm(&mut self, id: i64) -> bool {
         let Some(confirmation) = self.confirmation.take(id) else { return false };
         self.send(confirmation);
-        // Requests may have waited for it.
-        self.for_others.set();
         true
+    }
+
+    fn confirm_held(&mut self) -> bool {
+        self.confirmation.watch_id().is_some_and(|id| self.confirm(id))
     }
 
     fn refuse(&mut self, code: Code, cancel_reason: String) -> Code {
@@ -489,9 +500,10 @@ impl Session {
         if let Some(spans) = &mut self.spans {
             spans.end(id);
         }
-        // Deliveries that are ready were queued before the cancellation, so they are sent first.
+        // Deliveries that are ready were queued before the cancellation, so they are sent first, unless the stream lags.
         loop {
-            match self.deliveries.as_mut().poll_next(context) {
+            let lags = self.output.len() >= LAGGING;
+            match if lags { Poll::Pending } else { self.deliveries.as_mut().poll_next(context) } {
                 Poll::Ready(Some(WatchDelivery::Canceled { id: last }))
                     if last == id && !self.cancelled.contains(&id) =>
                 {

@@ -71,8 +71,6 @@ pub(crate) struct State {
     pub(crate) readers: Vec<Caller>,
     pub(crate) tunnels: Option<stanchion_member::TunnelAdmission>,
     pub(crate) watchers: Vec<(i64, Bytes, mpsc::Sender<WatchDelivery>)>,
-    /// The first revision of each watcher, in the order of their creation.
-    pub(crate) start_revisions: Vec<i64>,
     ids: u64,
 }
 
@@ -220,7 +218,6 @@ impl WatchControl for Control {
             self.notified.push(id);
         }
         let mut state = self.fake.0.lock().unwrap();
-        state.start_revisions.push(watcher.start_revision);
         state.watchers.push((id, watcher.key, self.deliveries.clone()));
         Ok(WatcherCreated { id, revision: state.standing.revision })
     }

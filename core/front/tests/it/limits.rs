@@ -181,19 +181,17 @@ async fn a_watcher_starts_at_the_arrival_of_its_request_while_the_client_does_no
         arrived = written.into_inner().header.unwrap().revision;
     }
     create(Frames::default(), "late").send(&mut silent).await;
-    let has_both = |line: &str| {
-        line.starts_with("grpc_server_msg_received_total{grpc_method=\"Watch\"") && line.ends_with(" 2")
-    };
-    while !server.http("GET", "/metrics", "").await.1.lines().any(has_both) {}
+    while server.fake.waiting_deliveries().len() < 2 {
+        tokio::task::yield_now().await;
+    }
     server.kv().put(put("late", "v")).await.unwrap();
-    // After this time, a request is late.
-    tokio::time::sleep(Duration::from_millis(10)).await;
 
     let mut window = Frames::default();
     window.add(wire::WINDOW_UPDATE, 0, 1, &(1u32 << 20).to_be_bytes());
     window.send(&mut silent).await;
     let mut data = bytes::BytesMut::new();
-    let confirmation = 'reading: loop {
+    let mut responses = Vec::new();
+    while responses.len() < 2 {
         let (kind, _, _, payload) = wire::receive(&mut silent).await;
         data.extend(payload.iter().filter(|_| kind == wire::DATA));
         while let Some(&[_, a, b, c, d]) = data.first_chunk()
@@ -201,11 +199,9 @@ async fn a_watcher_starts_at_the_arrival_of_its_request_while_the_client_does_no
             && end <= data.len()
         {
             let response = pb::WatchResponse::decode(&data.split_to(end)[5..]).unwrap();
-            if response.watch_id == 1 {
-                break 'reading response;
-            }
+            responses.extend(Some(response).filter(|it| it.watch_id == 1));
         }
-    };
-    assert_eq!(confirmation.header.unwrap().revision, arrived);
-    assert_eq!(server.fake.0.lock().unwrap().start_revisions[1], arrived + 1);
+    }
+    assert_eq!((responses[0].created, responses[0].header.unwrap().revision), (true, arrived));
+    assert_eq!(responses[1].events.len(), 1);
 }
