@@ -5,12 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::Extensions;
-use hyper::client::conn::http2::SendRequest;
 use stanchion_member::{Caller, State, TunnelClient};
 use stanchion_sync::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
 
-use crate::calls::forward::fence::Fence;
 use crate::connection::account::{Account, StreamAccount};
 
 /// Name of a user, else of a certificate, else an address without its port. All connections of a client have the same.
@@ -35,26 +32,8 @@ struct Connection {
     verified: TunnelClient,
     /// The connection is the tunnel of a sick member.
     is_tunnel: bool,
-    outlet: Arc<tokio::sync::Mutex<Outlet>>,
-}
-
-/// The tunnel in which this member forwards the calls of a connection.
-#[derive(Debug, Default)]
-pub(crate) enum Outlet {
-    #[default]
-    Unused,
-    Open(OpenTunnel),
-    /// This member has not taken it. The next attempt waits until this time.
-    Failed(u64, tokio::time::Instant),
-}
-
-/// A handle of a tunnel, which closes after its last handle and call.
-#[derive(Clone, Debug)]
-pub(crate) struct OpenTunnel {
-    pub(crate) substitute: u64,
-    pub(crate) sender: SendRequest<tonic::body::Body>,
-    pub(crate) fence: Fence,
-    pub(crate) _permit: Arc<OwnedSemaphorePermit>,
+    /// The state of the forwarding, such as its tunnel.
+    outlet: Arc<tokio::sync::Mutex<Extensions>>,
 }
 
 impl Origin {
@@ -134,7 +113,7 @@ impl Origin {
         self.connection.verified.clone()
     }
 
-    pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Outlet>> {
+    pub(crate) fn outlet(&self) -> &Arc<tokio::sync::Mutex<Extensions>> {
         &self.connection.outlet
     }
 

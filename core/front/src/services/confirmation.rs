@@ -1,4 +1,4 @@
-//! Holds back the confirmation of a watcher that starts in the past, until its first response or the next request.
+//! Holds back the confirmation of a watcher that starts in the past, until its first response or the next watcher.
 //!
 //! As in etcd, a confirmation has the store's revision, and some clients resume a watcher there until they get events. They would
 //! skip the history if the stream ended in between, as at a damaged row.

@@ -335,8 +335,6 @@ impl Session {
     }
 
     fn request(&mut self, request: pb::WatchRequest, context: &mut Context<'_>) {
-        // Responses have the order of their requests.
-        self.confirm_held();
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create),
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id, 0, context),
@@ -356,6 +354,8 @@ impl Session {
             // The stream ends after the last deliveries of its watchers.
             return;
         }
+        // Confirmations have the order of their requests.
+        self.confirm_held();
         if create.key.is_empty() {
             create.key = Bytes::from_static(b"\0");
         }

@@ -15,10 +15,10 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::table::is_probe;
-use super::tunnel::{RANGE, exchange, tunnel};
+use super::tunnel::{OpenTunnel, RANGE, exchange, tunnel};
 use crate::calls::codec::PREFIX_LEN;
 use crate::calls::route::Route;
-use crate::connection::origin::{OpenTunnel, Origin};
+use crate::connection::origin::Origin;
 use crate::{Front, HttpRequest, HttpResponse};
 
 /// The form of a call.

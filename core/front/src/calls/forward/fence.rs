@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The fence of one tunnel. As the executor of its tasks, it can close the socket, which discards unsent data.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Fence(Arc<Mutex<State>>, CancellationToken);
+pub(super) struct Fence(Arc<Mutex<State>>, CancellationToken);
 
 #[derive(Debug, Default)]
 struct State {

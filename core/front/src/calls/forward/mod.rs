@@ -5,7 +5,7 @@
 
 pub(crate) mod call;
 mod continuations;
-pub(crate) mod fence;
+mod fence;
 mod floor;
 mod hold;
 pub(crate) mod renewals;

@@ -11,11 +11,12 @@ use http::header::{CONTENT_TYPE, HeaderMap, USER_AGENT};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use hyper::body::Incoming;
-use hyper::client::conn::http2::Builder;
+use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use prost::Message;
 use stanchion_member::Caller;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, TIMEOUT};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
@@ -24,7 +25,7 @@ use super::fence::Fence;
 use super::tokens::{TOKEN_USER, adopt_token, attest_token, attest_user};
 use crate::calls::admission::{TOKEN, token_caller};
 use crate::calls::codec::{Decoder, Kind};
-use crate::connection::origin::{OpenTunnel, Origin, Outlet};
+use crate::connection::origin::Origin;
 use crate::{Front, HttpRequest, Inbound};
 
 /// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
@@ -40,14 +41,31 @@ const RELAY_AGENT: &str = "stanchion-relay";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
+/// The last attempt to open the tunnel of a connection.
+#[derive(Clone)]
+enum Outlet {
+    Open(OpenTunnel),
+    /// This member has not taken it. The next attempt waits until this time.
+    Failed(u64, Instant),
+}
+
+/// A handle of a tunnel, which closes after its last handle and call.
+#[derive(Clone)]
+pub(crate) struct OpenTunnel {
+    pub(super) substitute: u64,
+    sender: SendRequest<Body>,
+    fence: Fence,
+    _permit: Arc<OwnedSemaphorePermit>,
+}
+
 /// Returns the connection's tunnel to `substitute`. Without one, the member serves the call itself.
 pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64) -> Option<OpenTunnel> {
     let mut outlet = origin.outlet().lock().await;
-    match &*outlet {
-        Outlet::Open(open) if open.substitute == substitute && !open.sender.is_closed() => {
+    match outlet.get() {
+        Some(Outlet::Open(open)) if open.substitute == substitute && !open.sender.is_closed() => {
             return Some(open.clone());
         }
-        Outlet::Failed(id, retry) if *id == substitute && Instant::now() < *retry => return None,
+        Some(Outlet::Failed(id, retry)) if *id == substitute && Instant::now() < *retry => return None,
         _ => {}
     }
     let election = front.limits.election_timeout;
@@ -55,13 +73,13 @@ pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64)
     let is_optional = front.forwarding.policy().is_only_slow();
     let (limit, pause) = if is_optional { (election / 3, 5 * election) } else { (2 * election, election) };
     let opened = timeout(limit, open(front.clone(), origin, substitute)).await.unwrap_or(Err(TIMEOUT));
-    *outlet = match &opened {
+    outlet.insert(match &opened {
         Ok(open) => Outlet::Open(open.clone()),
         Err(error) => {
             tracing::warn!(%error, remote = origin.address(), "failed to forward a client to another member");
             Outlet::Failed(substitute, Instant::now() + pause)
         }
-    };
+    });
     opened.ok()
 }
 
@@ -94,7 +112,7 @@ async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<Ope
             retiring.retire();
             front.forwarding.until(|policy| policy.substitute.is_none()).await;
             if let Some(outlet) = outlet.upgrade() {
-                *outlet.lock().await = Outlet::Unused;
+                outlet.lock().await.clear();
             }
             pending().await
         };
