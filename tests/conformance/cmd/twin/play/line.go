@@ -19,9 +19,6 @@ const (
 	smallBuffer = 128 << 10
 )
 
-// pausedSpan is the period in which a paused client receives nothing.
-var pausedSpan = record.Span{From: 4 * time.Second, To: 16 * time.Second}
-
 // line is the network of one client. It has an address of its own, by which members tell clients apart.
 type line struct {
 	play    *play
@@ -76,8 +73,8 @@ func (l *line) setBlocked(isBlocked bool) {
 // delay returns the time until the client may see bytes that have arrived. All clients are fast before and after the day.
 func (l *line) delay(count int) time.Duration {
 	now := l.play.now()
-	if l.pace == day.Paused && pausedSpan.Covers(record.Span{From: now, To: now}) {
-		return pausedSpan.To - now
+	if l.pace == day.Paused && record.Pause.Covers(record.Span{From: now, To: now}) {
+		return record.Pause.To - now
 	}
 	if l.pace != day.Slow || now == 0 || now > day.Length {
 		return 0

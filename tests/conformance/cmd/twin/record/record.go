@@ -52,6 +52,9 @@ func MemberAt(endpoint string) string {
 // Span is a period in times of the day.
 type Span struct{ From, To time.Duration }
 
+// Pause is the period in which a paused client receives nothing.
+var Pause = Span{From: 4 * time.Second, To: 16 * time.Second}
+
 // Length returns the duration.
 func (s Span) Length() time.Duration { return s.To - s.From }
 

@@ -100,6 +100,19 @@ func TestACutLinkIsComparedOnlyWhileBothEndsRunInEtcdsTwin(t *testing.T) {
 	}
 }
 
+func TestACallCountsOnlyUntilItsClientPauses(t *testing.T) {
+	for _, c := range []struct {
+		client   string
+		from     float64
+		expected []Rule
+	}{{"locks:paused", 3.6, nil}, {"locks:paused", 2, []Rule{inTime}}, {"locks", 3.6, []Rule{inTime}}} {
+		both := twins(t, c.client)
+		both.Etcd.Calls = []record.Call{{Client: "locks", Name: "raise", Span: span(3.3, 3.9), Outcome: record.Succeeded}}
+		both.Ours.Calls = []record.Call{{Client: "locks", Name: "raise", Span: span(c.from, c.from+5), Outcome: record.TimedOut}}
+		require.Equal(t, c.expected, both.broken(true), c)
+	}
+}
+
 func TestAFailureOfEtcdExcusesOnlyCallsNearby(t *testing.T) {
 	both := twins(t, "")
 	both.Etcd.Calls = append(calls(record.Read, "a", record.Succeeded), call(record.Read, "a", 4, 9, record.TimedOut))

@@ -41,6 +41,9 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 			slowest = max(slowest, 4*time.Second)
 			call.Span = t.untilStop(call)
 		}
+		if t.meetsPause(call) {
+			call.To = record.Pause.From
+		}
 		slowest = max(slowest, t.pendingRestart(call), t.pendingLock(call))
 		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call}
 		f.Detail = fmt.Sprintf("the call %s after %.1f s; etcd needs %.1f s", call.Outcome, call.Length().Seconds(), slowest.Seconds())
@@ -76,6 +79,12 @@ func (t Twins) crashHasEndedCut(call record.Call) bool {
 			return len(near) == 1 && isIn(near, t.Day.Etcd) && (call.At == near || call.At == "") && e.Time < call.To
 		})
 	})
+}
+
+// meetsPause returns whether the pause of its client begins during a call. etcd's may have ended just before that.
+func (t Twins) meetsPause(call record.Call) bool {
+	isPaused := func(c day.Client) bool { return c.Pace == day.Paused && string(c.Kind) == call.Client }
+	return call.Covers(moment(record.Pause.From)) && slices.ContainsFunc(t.Day.Clients, isPaused)
 }
 
 // untilStop returns the part of a call before its member is told to stop. etcd keeps its watches for up to 7 s after that.
