@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
@@ -28,14 +27,10 @@ use crate::calls::codec::{Decoder, Kind};
 use crate::connection::origin::Origin;
 use crate::{Front, HttpRequest, Inbound};
 
-/// Smallest and largest flow-control window of a forwarded response on a short link, in bytes.
+/// Smallest and largest flow-control window of a forwarded response, in bytes.
 const STREAM_WINDOW: (usize, usize) = (64 << 10, 1 << 20);
 /// Number of unread responses that a tunnel holds before they delay the others.
 const UNREAD_STREAMS: usize = 1024;
-/// Rate for which the window grows on a long link, in bytes per second.
-const RATE: f64 = 50e6;
-/// Largest factor of that growth.
-const GROWTH: usize = 16;
 /// Marks the calls that a member makes itself in a tunnel.
 const RELAY_AGENT: &str = "stanchion-relay";
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -86,11 +81,10 @@ pub(crate) async fn tunnel(front: &Arc<Front>, origin: &Origin, substitute: u64)
 async fn open(front: Arc<Front>, origin: &Origin, substitute: u64) -> Result<OpenTunnel, RpcError> {
     let permit =
         front.permits.for_tunnel().ok_or_else(|| RpcError::unknown("too many client connections"))?;
-    let (mut client, began) = (origin.tunnel_client(), Instant::now());
+    let mut client = origin.tunnel_client();
     client.common_name.take_if(|_| !front.limits.client_cert_auth);
     let stream = front.backend.member()?.open_tunnel(substitute, client).await?;
-    // The connection and its upgrade take one round trip each.
-    let window = stream_window(front.limits.client_memory, began.elapsed() / 2);
+    let window = (front.limits.client_memory / UNREAD_STREAMS).clamp(STREAM_WINDOW.0, STREAM_WINDOW.1);
     let fence = Fence::default();
     let (sender, connection) = Builder::new(fence.clone())
         .timer(TokioTimer::new())
@@ -214,12 +208,6 @@ pub(super) fn status_of(mut headers: HeaderMap) -> Option<Status> {
     Status::from_header_map(&headers)
 }
 
-/// The bytes of a response that may be under way in a tunnel, or wait here for their client.
-fn stream_window(client_memory: usize, round_trip: Duration) -> usize {
-    let least = (client_memory / UNREAD_STREAMS).clamp(STREAM_WINDOW.0, STREAM_WINDOW.1);
-    ((round_trip.as_secs_f64() * RATE) as usize).clamp(least, least * GROWTH)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -230,11 +218,5 @@ mod tests {
         let headers =
             headers.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
         assert_eq!(status_of(headers.collect()).unwrap().code(), tonic::Code::PermissionDenied);
-    }
-
-    #[test]
-    fn the_window_grows_with_the_round_trip_up_to_a_part_of_the_memory() {
-        let window = |millis| stream_window(64 << 20, Duration::from_millis(millis));
-        assert_eq!([0, 10, 500].map(window), [64 << 10, 500_000, 1 << 20]);
     }
 }
