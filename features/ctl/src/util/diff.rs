@@ -1,4 +1,7 @@
 //! `snapshot diff`: lists the keys, users, roles and leases in which two databases differ.
+//!
+//! Members that go on applying entries give snapshots of different states. A difference counts only if later entries cannot
+//! explain it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -16,47 +19,115 @@ const PAGE_KEYS: usize = 1000;
 
 /// The kind and the name of an item.
 type Name = (&'static str, Vec<u8>);
-/// A description of each item.
-type Items = BTreeMap<Name, String>;
+type Items = BTreeMap<Name, Item>;
+
+#[derive(Debug, PartialEq, Eq)]
+struct Item {
+    text: String,
+    /// The last revision of a key; 0 for other items.
+    revision: i64,
+    /// The lease of a key; 0 for other items.
+    lease: i64,
+}
+
+impl From<String> for Item {
+    fn from(text: String) -> Item {
+        Item { text, revision: 0, lease: 0 }
+    }
+}
+
+/// One of the two databases.
+struct Side<'a> {
+    path: &'a Path,
+    store: Store,
+    auth_revision: u64,
+    /// The revision of its keys in `items`.
+    revision: i64,
+    items: Items,
+    /// The leases of these keys.
+    attached: BTreeSet<Name>,
+}
 
 pub(super) fn run(context: &mut Context, files: [&OsStr; 2]) -> Result<(), Failure> {
     let paths = files.map(Path::new);
     let stores = [open(context, paths[0])?, open(context, paths[1])?];
-    // Members that go on applying entries give snapshots of different states.
     let is_same_entry = stores[0].applied().index == stores[1].applied().index;
     let common = stores[0].revision().min(stores[1].revision());
     let is_comparable = !is_same_entry && stores.iter().all(|store| store.compact_revision() <= common);
     let mut sides = Vec::new();
-    for (path, store) in paths.into_iter().zip(&stores) {
+    for (path, store) in paths.into_iter().zip(stores) {
         let (index, revision) =
             (store.applied().index, if is_comparable { common } else { store.revision() });
         context.out.line(format_args!("{}: entry {index}, keys at revision {revision}", path.display()));
-        sides.push(items(&store.read(), revision).map_err(|cause| store_error(path, &cause))?);
+        let unreadable = |cause| store_error(path, &cause);
+        let auth_revision = schema::auth_revision(&store.read()).map_err(unreadable)?;
+        let items = items(&store.read(), revision).map_err(unreadable)?;
+        let attached = items.values().map(|item| lease_name(item.lease)).collect();
+        sides.push(Side { path, store, auth_revision, revision, items, attached });
     }
-    let differing = differences(&sides[0], &sides[1]);
+    let newer = usize::from(sides[1].store.applied().index > sides[0].store.applied().index);
+    let (later, differing): (BTreeSet<_>, BTreeSet<_>) = differences(&sides[0].items, &sides[1].items)
+        .into_iter()
+        .partition(|name| !is_same_entry && may_be_later(name, &sides[1 - newer], &sides[newer]));
     for name in &differing {
         context.out.line(format_args!("{} \"{}\"", name.0, name.1.escape_ascii()));
-        for (path, side) in paths.into_iter().zip(&sides) {
-            context.out.line(format_args!(
-                "  {}: {}",
-                path.display(),
-                side.get(name).map_or("missing", String::as_str)
-            ));
+        for side in &sides {
+            let text = side.items.get(name).map_or("missing", |item| &item.text);
+            context.out.line(format_args!("  {}: {text}", side.path.display()));
         }
     }
-    for ((path, store), compared) in paths.into_iter().zip(&stores).zip(&sides) {
-        if is_comparable && store.revision() > common {
-            let newest = items(&store.read(), store.revision()).map_err(|cause| store_error(path, &cause))?;
+    for (at, Side { path, store, revision, items: compared, .. }) in sides.iter().enumerate() {
+        let newest = (store.revision() > *revision).then(|| items(&store.read(), store.revision()));
+        let newest = newest.transpose().map_err(|cause| store_error(path, &cause))?;
+        let mut changes = differences(compared, newest.as_ref().unwrap_or(compared));
+        changes.extend(later.iter().filter(|_| at == newer));
+        if !changes.is_empty() {
             context.out.line(format_args!("only {} has later changes:", path.display()));
-            for (kind, name) in differences(compared, &newest) {
-                context.out.line(format_args!("  {kind} \"{}\"", name.escape_ascii()));
-            }
+        }
+        for (kind, name) in changes {
+            context.out.line(format_args!("  {kind} \"{}\"", name.escape_ascii()));
         }
     }
     match differing.len() {
         0 => Ok(()),
         count => Err(error(format_args!("differences: {count}"))),
     }
+}
+
+/// Whether the entries that only `newer` has can explain the difference in an item.
+fn may_be_later(name: &Name, older: &Side<'_>, newer: &Side<'_>) -> bool {
+    match name.0 {
+        // A compaction has removed the common revision.
+        "key" => {
+            newer.revision > older.revision
+                && newer.items.get(name).is_none_or(|key| key.revision > older.revision)
+        }
+        // The revocation of a lease deletes its keys, and its grant precedes them.
+        "lease" => {
+            let has_keys = older.attached.contains(name);
+            match (older.items.contains_key(name), newer.items.contains_key(name)) {
+                (true, true) => false,
+                (true, false) => newer.store.revision() > older.revision || !has_keys,
+                (false, _) => !has_keys,
+            }
+        }
+        // `auth enable` is the only change that keeps the auth revision.
+        kind => {
+            newer.auth_revision > older.auth_revision
+                || kind == "setting"
+                    && newer.auth_revision == older.auth_revision
+                    && newer.items.contains_key(&auth_revision_name())
+        }
+    }
+}
+
+fn lease_name(id: i64) -> Name {
+    ("lease", format!("{id:x}").into_bytes())
+}
+
+/// An item that exists while access control is on.
+fn auth_revision_name() -> Name {
+    ("setting", b"auth revision".to_vec())
 }
 
 fn differences<'a>(one: &'a Items, other: &'a Items) -> BTreeSet<&'a Name> {
@@ -85,21 +156,21 @@ fn items(from: &ReadTxn, revision: i64) -> stanchion_mvcc::Result<Items> {
                 "{len} bytes with SHA-256 {hash}, revision {mod_revision}, created {create_revision}, version {version}, \
                  lease {lease:x}"
             );
-            items.insert(("key", key.to_vec()), text);
+            items.insert(("key", key.to_vec()), Item { text, revision: mod_revision, lease });
             start = [key, &[0]].concat();
         }
         if !page.more {
             break;
         }
     }
-    items.insert(("setting", b"auth enabled".to_vec()), schema::auth_enabled(from)?.to_string());
+    items.insert(("setting", b"auth enabled".to_vec()), schema::auth_enabled(from)?.to_string().into());
     if schema::auth_enabled(from)? {
-        items.insert(("setting", b"auth revision".to_vec()), schema::auth_revision(from)?.to_string());
+        items.insert(auth_revision_name(), schema::auth_revision(from)?.to_string().into());
     }
     for user in schema::users(from)? {
         items.insert(
             ("user", user.name.to_vec()),
-            format!("roles [{}]", user.roles.join(&b", "[..]).escape_ascii()),
+            format!("roles [{}]", user.roles.join(&b", "[..]).escape_ascii()).into(),
         );
     }
     for role in schema::roles(from)? {
@@ -109,10 +180,11 @@ fn items(from: &ReadTxn, revision: i64) -> stanchion_mvcc::Result<Items> {
             format!("{kind} \"{}\" to \"{}\"", it.key.escape_ascii(), it.range_end.escape_ascii())
         });
         let permissions = Vec::from_iter(permissions.collect::<BTreeSet<_>>());
-        items.insert(("role", role.name.to_vec()), format!("permissions [{}]", permissions.join(", ")));
+        items
+            .insert(("role", role.name.to_vec()), format!("permissions [{}]", permissions.join(", ")).into());
     }
     for lease in schema::leases(from)? {
-        items.insert(("lease", format!("{:x}", lease.id).into_bytes()), format!("TTL {} s", lease.ttl));
+        items.insert(lease_name(lease.id), format!("TTL {} s", lease.ttl).into());
     }
     Ok(items)
 }

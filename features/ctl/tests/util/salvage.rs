@@ -224,6 +224,39 @@ fn keys_after_the_common_revision_are_listed() {
     assert!(listed.ends_with("only db has later changes:\n  key \"late\"\n"), "{listed}");
 }
 
+#[test]
+fn records_count_as_differences_only_if_no_later_entry_explains_them() {
+    let place = with_keys();
+    let diff = |entries: u64, edit: &dyn Fn(&mut RecordEditor)| {
+        fs::copy(place.path("db"), place.path("other")).unwrap();
+        let mut editor = RecordEditor::open(Arc::new(RealDisk), &place.path("other"), None).unwrap();
+        let applied = schema::applied(&editor).unwrap();
+        editor.set_applied(Applied { index: applied.index + entries, term: 2 });
+        edit(&mut editor);
+        editor.commit().unwrap();
+        place.run("snapshot diff db other")
+    };
+    let grant = |it: &mut RecordEditor| {
+        schema::put_lease(it, schema::LeaseRecord { id: 9, ttl: 60, remaining_ttl: 0 })
+    };
+    let later = diff(1, &grant);
+    assert!(
+        later.code == Some(0) && later.out.ends_with("only other has later changes:\n  lease \"9\"\n"),
+        "{later:?}"
+    );
+    assert_eq!(diff(0, &grant).code, Some(1));
+
+    let add_role = |it: &mut RecordEditor| {
+        schema::put_role(it, &schema::RoleRecord { name: "app".into(), permissions: Vec::new() })
+    };
+    assert_eq!(diff(1, &add_role).code, Some(1), "the auth revision is the same");
+    let later = diff(1, &|it| {
+        add_role(it);
+        schema::put_auth_revision(it, 5);
+    });
+    assert_eq!(later.code, Some(0), "{later:?}");
+}
+
 /// Adds a compaction, versions and the user root to a database of [`with_keys`], which gets checksums.
 fn with_all_records(compacted: i64) -> Place {
     let place = with_keys();
