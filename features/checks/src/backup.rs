@@ -11,6 +11,7 @@ use crate::survey::{Cluster, Seen};
 pub(crate) const LATE_SECONDS: u64 = 60;
 const ARCHIVED: &str = "stanchion_backup_archived_timestamp_seconds";
 const ELSEWHERE: &str = "stanchion_backup_elsewhere";
+const STARTED: &str = "process_start_time_seconds";
 const REFUSED: &str = "stanchion_backup_refused";
 
 /// Condition of a cluster's backup.
@@ -22,6 +23,9 @@ pub struct Backup {
     pub problem: Option<String>,
     /// The remedy for the problem.
     pub remedy: Option<&'static str>,
+    /// The only problem is that a new leader has not verified the archive yet.
+    #[serde(skip)]
+    pub is_pending: bool,
     /// Members that archive nothing while they lead.
     pub members_without: Vec<String>,
     /// Followers that do not find the writes of a working backup in their own target. If they are the majority, the leader has the problem.
@@ -48,6 +52,14 @@ impl Backup {
         let age_seconds = verified.map(|time| (now + metrics.clock_ahead.unwrap_or(0.0) - time) as u64);
         let is_set = |refusal: &Refusal| metrics.sum(REFUSED, ("reason", refusal.word())) > Some(0.0);
         let without: Vec<&Seen> = cluster.members.iter().filter(|seen| archived(seen) == Some(0.0)).collect();
+        // A start or the last verified state of a member shows that the leader may be new.
+        let is_recent = |seen: &&Seen| {
+            let Some(metrics) = seen.metrics() else { return false };
+            let now = now + metrics.clock_ahead.unwrap_or(0.0);
+            let mut times = [STARTED, ARCHIVED].into_iter().filter_map(|name| metrics.value(name));
+            times.any(|time| (now - time).abs() <= LATE_SECONDS as f64)
+        };
+        let mut is_pending = false;
         let mut trouble = if let Some(refusal) = Refusal::ALL.into_iter().find(is_set) {
             Some((format!("nothing is archived: {}", refusal.fact()), refusal.remedy()))
         } else if let Some(leader) = without.iter().find(|seen| seen.role() == "leader") {
@@ -62,6 +74,7 @@ impl Backup {
                     Some(("no leader answers, so the state of the archive is unknown".to_owned(), remedy))
                 }
                 None => {
+                    is_pending = with.iter().any(is_recent);
                     let remedy = "after a start, repeat this in a minute. If it lasts, check the target of --backup-to: \
                                   space, permissions and network; the leader's log has the error";
                     let problem =
@@ -86,6 +99,7 @@ impl Backup {
         Some(Backup {
             members_elsewhere: elsewhere,
             age_seconds,
+            is_pending,
             problem,
             remedy,
             members_without: without.into_iter().map(Seen::name).collect(),
@@ -124,6 +138,10 @@ mod tests {
     }
 
     fn lines_with(leader: u64, pages: &[&str]) -> Option<String> {
+        backup(leader, pages).map(|it| it.lines())
+    }
+
+    fn backup(leader: u64, pages: &[&str]) -> Option<Backup> {
         let member = |(id, page): (u64, &&str)| {
             let status = StatusResponse { leader, ..Default::default() };
             let metrics = Ok(Metrics::parse(&format!("{ARCHIVED} {page}")));
@@ -132,7 +150,18 @@ mod tests {
         };
         let members = (1..).zip(pages).map(member).collect();
         Backup::at(&Cluster { members, unusable: Vec::new(), at: Instant::now() }, 1000.0)
-            .map(|it| it.lines())
+    }
+
+    #[test]
+    fn a_new_leader_has_a_minute_to_verify_the_archive() {
+        for (pages, is_pending) in [
+            (["1", "1\nprocess_start_time_seconds 990"], true),
+            (["1", "990"], true),
+            (["1\nprocess_start_time_seconds 900", "930"], false),
+            (["1\nstanchion_backup_refused{reason=\"key\"} 1", "990"], false),
+        ] {
+            assert_eq!(backup(1, &pages).unwrap().is_pending, is_pending, "{pages:?}");
+        }
     }
 
     #[test]

@@ -8,8 +8,9 @@ use crate::survey::Cluster;
 /// Checks the backup if a member has one.
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     let Some(backup) = Backup::of(cluster) else { return Vec::new() };
+    let severity = if backup.is_pending { Severity::Note } else { Severity::Error };
     let stopped =
-        backup.remedy.map(|remedy| Finding::new(Severity::Error, "backup", "cluster", backup.fact(), remedy));
+        backup.remedy.map(|remedy| Finding::new(severity, "backup", "cluster", backup.fact(), remedy));
     let without = backup.members_without.iter().map(|name| {
         let fact = "it has no continuous backup, so nothing is archived while it leads";
         Finding::new(
