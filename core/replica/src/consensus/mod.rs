@@ -73,13 +73,16 @@ pub struct ConsensusConfig {
 #[error("raft: {0}{note}", note = note(.0))]
 pub struct ConsensusError(#[from] stanchion_raft::Error);
 
-/// Completes the advice to add the member again, which would otherwise make a learner a voter.
+/// Completes the advice for a disk that has gone back in time.
 fn note(error: &stanchion_raft::Error) -> &'static str {
     match error {
         stanchion_raft::Error::CommitBeyondLog { .. } => " (a learner with --learner)",
+        stanchion_raft::Error::ConflictWithCommitted { .. } => AFTER_CONFLICT,
         _ => "",
     }
 }
+
+const AFTER_CONFLICT: &str = "; the other members have gone back in time. To follow them, run `stanchion util recover --set-aside all`";
 
 impl From<stanchion_raft::StorageError> for ConsensusError {
     fn from(error: stanchion_raft::StorageError) -> ConsensusError {
@@ -298,7 +301,7 @@ impl<R> Consensus<R> {
             self.leader_silence = 0;
         }
         self.notice_stall(&message);
-        match self.node.step(message) {
+        match self.check_committed(&message).and_then(|()| self.node.step(message)) {
             Ok(()) => Ok(None),
             Err(error @ Error::CommitBeyondLog { commit, .. }) if self.rejoins => {
                 self.rollback.lost = Some(Loss { leader, term, index: commit });

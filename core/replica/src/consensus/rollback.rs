@@ -1,9 +1,9 @@
 //! Evidence in the messages of other members that the own disk has gone back in time.
 //!
-//! Without [`ConsensusConfig::rejoins`](super::ConsensusConfig::rejoins), nothing here applies, and such a member ends like
+//! Without [`ConsensusConfig::rejoins`](super::ConsensusConfig::rejoins), such a member ends like
 //! etcd. With it, the member ignores the messages that could do harm, and its supervisor decides the rest.
 
-use stanchion_raft::{Message, MessageType};
+use stanchion_raft::{Error, Message, MessageType};
 
 use super::Consensus;
 
@@ -65,6 +65,15 @@ impl<R> Consensus<R> {
             self.rollback.forked_ticks = 2 * self.election_ticks;
         }
         is_stranger
+    }
+
+    /// Fails if the leader has another entry than one that this member has committed. Raft would reject it without end.
+    pub(super) fn check_committed(&self, message: &Message) -> Result<(), Error> {
+        let (index, committed) = (message.index, self.committed());
+        let is_append = message.msg_type == MessageType::App && message.term >= self.node.term();
+        let differs = || self.node.entry_term(index).is_some_and(|own| own != message.log_term);
+        let is_conflict = is_append && index <= committed && differs();
+        if is_conflict { Err(Error::ConflictWithCommitted { index, committed }) } else { Ok(()) }
     }
 
     pub(super) fn log_state(&self) -> LogState {

@@ -67,6 +67,26 @@ fn settle(raft: &mut Consensus<u32>) -> Vec<String> {
 }
 
 #[test]
+fn a_leader_that_contradicts_a_committed_entry_ends_the_member() {
+    for rejoins in [false, true] {
+        let mut raft = member(vec![1, 2, 3], rejoins);
+        let entries = (1..=2).map(|index| Entry { term: 2, index, ..Entry::default() }).collect();
+        let append = |term, index, log_term| Message {
+            from: 2,
+            term,
+            index,
+            log_term,
+            ..Message::new(MessageType::App, 1)
+        };
+        raft.handle_message(Message { entries, commit: 1, ..append(2, 0, 0) }).unwrap();
+        assert!(raft.handle_message(append(1, 1, 1)).is_ok(), "a former leader");
+        assert!(raft.handle_message(append(3, 2, 3)).is_ok(), "an entry that is not committed");
+        let error = raft.handle_message(append(3, 1, 3)).unwrap_err().to_string();
+        assert!(error.contains("gone back in time"), "{error}");
+    }
+}
+
+#[test]
 fn the_only_voter_needs_one_election_however_slow_its_disk_is() {
     let mut raft = only_voter();
     raft.start().unwrap();
