@@ -477,11 +477,10 @@ pub fn install_database(
 }
 
 /// Lets the log continue from a database: writes the snapshot file, its record, and the hard state that makes the record valid.
-pub(crate) fn record_snapshot(
-    wal: &mut Wal,
-    snapshots: &Snapshotter,
-    snapshot: &Snapshot,
-) -> Result<(), BootError> {
+///
+/// # Errors
+/// Those of the file system.
+pub fn record_snapshot(wal: &mut Wal, snapshots: &Snapshotter, snapshot: &Snapshot) -> Result<(), BootError> {
     let mark = SnapshotMark::from(&snapshot.metadata);
     snapshots.save(mark.term, mark.index, &snapshot.encode())?;
     wal.save_snapshot(&mark)?;

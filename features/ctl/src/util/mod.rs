@@ -15,6 +15,7 @@ mod log;
 mod migrate;
 mod output;
 mod rebuild;
+mod recover;
 mod restore;
 mod status;
 mod wal;
@@ -111,6 +112,12 @@ enum Command {
     /// Replaces the damaged database of a stopped member from its continuous backup, without a lost write.
     #[command(after_help = "Example:\n  etcdutl rebuild --data-dir default.etcd --from /mnt/backup")]
     Rebuild(rebuild::Rebuild),
+    /// Makes a stopped member start again if its peers cannot repair it.
+    ///
+    /// The command examines the files, chooses the way that loses least, and prints that plan with its losses. It acts only
+    /// with --yes, and keeps the former files. After an interruption, run it again.
+    #[command(after_help = "Example:\n  etcdutl recover --data-dir default.etcd --from /mnt/backup")]
+    Recover(recover::Recover),
     /// Creates the data directory of a new member from any state of a continuous backup.
     #[command(after_help = "Example:\n  etcdutl restore --from /mnt/backup --at 2026-12-22T08:00:00Z")]
     Restore(restore::archived::Restore),
@@ -190,6 +197,7 @@ pub(crate) fn run(program: &'static str, args: &[OsString], tools: Tools) -> Res
         Command::ImportV2(import) => import_v2::run(&mut context, import),
         Command::Migrate(migrate) => migrate::run(&context, migrate),
         Command::Rebuild(rebuild) => rebuild::run(&context, rebuild),
+        Command::Recover(recover) => recover::run(&mut context, recover),
         Command::Restore(restore) => restore::archived::run(&context, restore),
         Command::Snapshot(Snapshot::Diff { first, second }) => diff::run(&mut context, [first, second]),
         Command::Snapshot(Snapshot::Restore(restore)) => restore::run(&context, restore),

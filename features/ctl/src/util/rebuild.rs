@@ -1,6 +1,6 @@
 //! `rebuild`: replaces the damaged database of a stopped member by the newest state of its archive.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use stanchion_backup::archive::{Archive, Point};
@@ -11,7 +11,8 @@ use stanchion_backup::objects::Objects;
 use stanchion_backup::replay::restore;
 use stanchion_backup::restore::{before_learners, restore_state};
 use stanchion_mvcc::Applied;
-use stanchion_replica::boot::Layout;
+use stanchion_raft::Entry;
+use stanchion_replica::boot::{BootError, Layout};
 use stanchion_replica::repair::{self, Now};
 
 use super::backup::now_ms;
@@ -33,29 +34,62 @@ pub(super) struct Rebuild {
     place: Place,
 }
 
+/// The log that an archived state must belong to.
+pub(super) trait MemberLog {
+    fn cluster_id(&self) -> u64;
+    /// The entry at an index, if the log still has it.
+    fn entry(&self, index: u64) -> Result<Option<Entry>, BootError>;
+    /// Whether the log has all entries after `applied`.
+    fn continues(&self, applied: Applied) -> Result<bool, BootError>;
+}
+
+impl MemberLog for repair::Rebuild {
+    fn cluster_id(&self) -> u64 {
+        self.identity().cluster_id
+    }
+
+    fn entry(&self, index: u64) -> Result<Option<Entry>, BootError> {
+        repair::Rebuild::entry(self, index)
+    }
+
+    fn continues(&self, applied: Applied) -> Result<bool, BootError> {
+        repair::Rebuild::continues(self, applied)
+    }
+}
+
 pub(super) fn run(context: &Context, Rebuild { data_dir, wal_dir, place }: &Rebuild) -> Result<(), Failure> {
     let layout = Layout::new(data_dir, wal_dir.as_deref());
-    let lineage = LineageFile::new(context.disk.clone(), &layout);
-    let member = repair::Rebuild::open(context.disk.clone(), layout);
+    let member = repair::Rebuild::open(context.disk.clone(), layout.clone());
     let member = member.map_err(|cause| {
         error(format_args!(
-            "{cause}; a rebuild needs a stopped member with a sound log. Without one, use `util restore`"
+            "{cause}; a rebuild needs a stopped member with a sound log. Without one, use `util recover`"
         ))
     })?;
-    let (target, keys) = place.open()?;
-    let (from, objects) = (&place.from, Objects::new(target, keys));
-    let refused = |cause: &dyn std::fmt::Display| error(format_args!("{from}: {cause}"));
-    let mut archive = Archive::read(&objects).map_err(error)?;
-    let history = own_history(&objects, &archive, &member, &lineage).map_err(|cause| refused(&cause))?;
-    let at = write(context, &objects, (&mut archive, history), &member).map_err(|cause| refused(&cause))?;
+    let at = write_newest(context, place, (&layout, &member), &member.path())?;
     // Both databases had room, so the damaged one is kept.
     let now = Now { seconds: now_ms() / 1000, free: u64::MAX };
-    let entries = member.install(applied(at), now).map_err(|cause| refused(&cause))?;
+    let entries =
+        member.install(applied(at), now).map_err(|cause| error(format_args!("{}: {cause}", place.from)))?;
     log::info(
         "rebuilt the database; the next start applies the rest of the log",
         &[("revision", at.revision.into()), ("later-entries", entries.into())],
     );
     Ok(())
+}
+
+/// Writes the newest archived state of a member to `path`, and returns its last entry.
+pub(super) fn write_newest(
+    context: &Context,
+    place: &Place,
+    (layout, member): (&Layout, &dyn MemberLog),
+    path: &Path,
+) -> Result<Position, Failure> {
+    let (target, keys) = place.open()?;
+    let (objects, lineage) = (Objects::new(target, keys), LineageFile::new(context.disk.clone(), layout));
+    let refused = |cause: AnyError| error(format_args!("{}: {cause}", place.from));
+    let mut archive = Archive::read(&objects).map_err(error)?;
+    let history = own_history(&objects, &archive, member, &lineage).map_err(refused)?;
+    write(context, &objects, (&mut archive, history), member, path).map_err(refused)
 }
 
 fn applied(at: Position) -> Applied {
@@ -66,10 +100,10 @@ fn applied(at: Position) -> Applied {
 fn own_history(
     objects: &Objects,
     archive: &Archive,
-    member: &repair::Rebuild,
+    member: &dyn MemberLog,
     lineage: &LineageFile,
 ) -> Result<History, AnyError> {
-    let cluster_id = member.identity().cluster_id;
+    let cluster_id = member.cluster_id();
     let unreadable = |cause: &_| log::warn("the log cannot be read", &[("error", format!("{cause}").into())]);
     let entry = &|index| member.entry(index).inspect_err(unreadable).ok()?;
     // The installation refuses a log that ends before the archive.
@@ -99,18 +133,19 @@ fn write(
     context: &Context,
     objects: &Objects,
     (archive, history): (&mut Archive, History),
-    member: &repair::Rebuild,
+    member: &dyn MemberLog,
+    path: &Path,
 ) -> Result<Position, AnyError> {
-    let (disk, path) = (&context.disk, member.path());
-    let newest = restore_state(objects, archive, (Some(history), Point::Newest), disk, &path, |_| {})?.at;
+    let disk = &context.disk;
+    let newest = restore_state(objects, archive, (Some(history), Point::Newest), disk, path, |_| {})?.at;
     // The proof of descent needs the end of the archive. A copy of the cluster has the same entries before a cut.
     if !member.continues(applied(newest))? {
         return Ok(newest);
     }
     for plan in before_learners(objects, &archive.plan_in(Some(history), Point::Newest)?)? {
         if member.continues(applied(plan.end()))? {
-            disk.remove_file(&path)?;
-            return Ok(restore(objects, &plan, Point::Newest, disk, &path, |_| {})?);
+            disk.remove_file(path)?;
+            return Ok(restore(objects, &plan, Point::Newest, disk, path, |_| {})?);
         }
         log::warn(
             "the log no longer has a request to add a learner, which counts as accepted; check `ctl member list` after the start",

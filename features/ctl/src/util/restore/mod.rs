@@ -204,6 +204,29 @@ pub(super) fn run(context: &Context, restore: &Restore) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Copies a database or snapshot to `to`, without a check. The caller must sync the file.
+pub(super) fn copy_database(disk: &Arc<dyn Disk>, file: &Path, to: &Path) -> Result<(), Failure> {
+    image::copy(disk, file, to, false)?.finish()
+}
+
+/// Writes the readable contents of a damaged database to `to`, without checksums, as `--accept-damage` does. The directory must
+/// exist. Returns whether they have all rows and their history.
+pub(super) fn write_readable(context: &Context, file: &Path, to: &Path) -> Result<bool, Failure> {
+    let (disk, failed) =
+        (&context.disk, |cause: &dyn fmt::Display| error(format_args!("{}: {cause}", file.display())));
+    let padded = pad(context, file, to.parent().unwrap_or(to))?;
+    let readable = padded.as_ref().map_or(file.into(), |draft| draft.path("db"));
+    let source = damaged_source(context, file, readable.clone(), false)?;
+    match &source {
+        Source::Damaged { salvage, .. } => salvage.write(disk, to).map_err(|cause| failed(&cause))?,
+        _ => copy_database(disk, &readable, to)?,
+    }
+    records::drop_unreadable(disk, to)
+        .and_then(|_| records::log_lost_leases(disk, to))
+        .map_err(|cause| failed(&cause))?;
+    Ok(!matches!(source, Source::Damaged { .. }))
+}
+
 /// Copies a database that has lost its end to `db` in a draft, with zeroed pages in place of the lost ones.
 fn pad(context: &Context, file: &Path, data_dir: &Path) -> Result<Option<Draft>, Failure> {
     let (disk, failed) = (&context.disk, |cause| error(go_text(&cause)));
@@ -217,7 +240,7 @@ fn pad(context: &Context, file: &Path, data_dir: &Path) -> Result<Option<Draft>,
         return Ok(None);
     };
     let draft = Draft::begin(disk, &data_dir.join("padded"))?;
-    image::copy(disk, file, &draft.path("db"), false)?.finish()?;
+    copy_database(disk, file, &draft.path("db"))?;
     disk.open(&draft.path("db"), OpenOptions::write())
         .and_then(|copy| copy.set_len(expected))
         .map_err(failed)?;

@@ -281,7 +281,7 @@ pub(super) fn log_later_entries(disk: &Arc<dyn Disk>, db: &Path, applied: Option
     match applied.zip(log.ok().map(|log| log.last_index)) {
         Some((applied, last)) if last <= applied => {}
         Some((applied, last)) => log::warn(
-            "the newest writes are lost, because only the log has them; keep the old directory, and prefer `util rebuild` or the \
+            "the newest writes are lost, because only the log has them; keep the old directory, and prefer `util recover` or the \
              database of another member",
             &[("from-index", (applied + 1).into()), ("to-index", last.into())],
         ),
