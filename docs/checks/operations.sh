@@ -16,7 +16,7 @@ stanchion ctl member replace d --name=c --peer-urls=http://10.0.0.3:2380
 systemctl stop stanchion "--name c "
 rm -r c/member/wal
 join c 3
-until grep 'the log c/member/wal is missing.*remove this member' stanchion.log; do sleep 0.2; done
+until grep 'the log c/member/wal is missing.*stanchion util recover' stanchion.log; do sleep 0.2; done
 lose c
 lose d
 rm -r d

@@ -157,7 +157,7 @@ catalogue! {
     BAD_MEMBER_URLS = InvalidArgument "etcdserver: given member URLs are invalid",
         "Give URLs of the form `http://ADDRESS:PORT`.";
     /// Unknown or removed member.
-    MEMBER_NOT_FOUND = NotFound "etcdserver: member not found", "Take the id from `etcdctl member list`.";
+    MEMBER_NOT_FOUND = NotFound "etcdserver: member not found", "Take the id from `stanchion ctl member list`.";
     /// Promotion of a voter.
     NOT_A_LEARNER = FailedPrecondition "etcdserver: can only promote a learner member",
         "Nothing is left to do: the member votes already.";
@@ -220,9 +220,9 @@ catalogue! {
     VERIFY_ONLY = Unknown "auth: token signing attempted with verify-only key",
         "Give the member the private key in `--auth-token`.";
     /// No such user.
-    USER_NOT_FOUND = FailedPrecondition "etcdserver: user name not found", "Take the name from `etcdctl user list`.";
+    USER_NOT_FOUND = FailedPrecondition "etcdserver: user name not found", "Take the name from `stanchion ctl user list`.";
     /// No such role.
-    ROLE_NOT_FOUND = FailedPrecondition "etcdserver: role name not found", "Take the name from `etcdctl role list`.";
+    ROLE_NOT_FOUND = FailedPrecondition "etcdserver: role name not found", "Take the name from `stanchion ctl role list`.";
     /// The permission is missing.
     PERMISSION_DENIED = PermissionDenied "etcdserver: permission denied",
         "Grant a role of the user the permission for these keys.";
@@ -272,7 +272,7 @@ catalogue! {
         "Repeat the request a little later.";
     /// A downgrade is under way.
     DOWNGRADE_IN_PROGRESS = FailedPrecondition "etcdserver: cluster has a downgrade job in progress",
-        "Finish the downgrade, or cancel it with `etcdctl downgrade cancel`.";
+        "Finish the downgrade, or cancel it with `stanchion ctl downgrade cancel`.";
     /// The caller went away while the proposal was pending.
     CANCELED = Cancelled "etcdserver: request canceled", "Nothing: the client ended the call.";
     /// No response in time: the server is stopped, client and server differ about TLS, or the cluster has no quorum.
@@ -298,7 +298,7 @@ catalogue! {
         "Run `stanchion ctl status`. It describes both clusters, and prints the command that keeps one.";
     /// The database is damaged, and no majority of other members can repair it now. With three or more voters, the code is `Unavailable`. etcd has no such refusal.
     DAMAGED = DataLoss "etcdserver: the database is damaged",
-        "Use another member, and start the missing ones. Rebuild one of fewer than three with `stanchion util rebuild`.";
+        "Use another member, and start the missing ones. With fewer than three, stop it and run `stanchion util recover`.";
     /// A defragmentation has waited 10 s for a reader of the database, such as a slow snapshot. etcd has no such refusal.
     DEFRAGMENTATION_BLOCKED = Aborted "etcdserver: a running snapshot blocks the defragmentation",
         "Repeat it after the snapshot or a large unread range, or end their client. No data is lost.";

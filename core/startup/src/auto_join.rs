@@ -24,6 +24,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::listeners::Bound;
+use crate::recovery::former_files;
+use crate::restored::refuse_used_ids;
 use crate::tls::Tls;
 
 /// Pause between two reads of `--initial-cluster-file`.
@@ -77,6 +79,7 @@ impl<'a> AutoJoin<'a> {
         let (config, layout) = (self.config, layout(self.config));
         let unreadable = || format!("the log {} cannot be read", layout.wal.display());
         if let Some(bootstrap) = bootstrap_of_log(&RealDisk, &layout).with_context(unreadable)? {
+            refuse_used_ids(&layout, &tls.asker(round_limit(config.election_timeout))).await?;
             return Ok((bootstrap, Vec::new()));
         }
         let random = RandomState::new().hash_one(std::time::SystemTime::now());
@@ -91,7 +94,7 @@ impl<'a> AutoJoin<'a> {
         };
         let serving = join_all(peer_listeners.iter().map(|it| it.serve_waiting(tls.peer_acceptor(), &port)));
         tokio::select! {
-            begun = admission.wait(archived) => Ok(begun?),
+            begun = admission.wait(|| async { archived().await.or_else(|| former_files(config)) }) => Ok(begun?),
             _ = serving, if !peer_listeners.is_empty() => unreachable!("it never ends"),
         }
     }

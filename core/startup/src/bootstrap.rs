@@ -1,6 +1,6 @@
 //! The cluster of a member without `--auto-join`: the one in its log, a running one that it joins, or a new one.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use stanchion_config::{self as config, Config};
 use stanchion_discovery as discovery;
 use stanchion_disk::RealDisk;
@@ -10,6 +10,8 @@ use stanchion_observe::metrics::Metrics;
 use stanchion_peer::Asker;
 use stanchion_replica::boot::{Bootstrap, Layout, NewCluster};
 use stanchion_wal as wal;
+
+use crate::recovery::former_files;
 
 /// Determines how the member starts, and the peers that it knows. Without a log, a running cluster provides
 /// its current members.
@@ -27,9 +29,16 @@ pub async fn begin(config: &Config, asker: &Asker) -> Result<(Bootstrap, Vec<(u6
     let given = new_cluster(config, &list, &token);
     if config.join_existing {
         let joined = peers::join(asker, &given, config.max_learners).await?;
+        if former_files(config).is_some() {
+            // Until its replacement, the cluster offers the former id, whose votes are in those files.
+            peers::check_new(asker, &given, joined.identity.member_id).await?;
+        }
         let id = format!("{:x}", joined.identity.member_id);
         tracing::info!(local_member_id = id, members = joined.others.len() + 1, "joining a running cluster");
         return Ok((Bootstrap::Join(joined.identity), joined.others));
+    }
+    if let Some(obstacle) = former_files(config) {
+        bail!("{obstacle}");
     }
     // An invalid list is reported by the code that uses it.
     let Ok(identity) = given.identity() else { return Ok((Bootstrap::New(given), Vec::new())) };

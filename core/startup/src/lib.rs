@@ -9,14 +9,17 @@
 //! | [`volumes`] | volumes that are mounted after the start |
 //! | [`root_user`] | access control before the first client |
 //! | [`refusal`], [`repair`] | the next step if the data directory cannot be used |
+//! | [`recovery`], [`restored`] | the start during and after `util recover`, and after a restore |
 
 pub mod announce;
 pub mod auto_join;
 pub mod bootstrap;
 pub mod listeners;
 pub mod log;
+pub mod recovery;
 pub mod refusal;
 pub mod repair;
+pub mod restored;
 pub mod root_user;
 pub mod settings;
 pub mod tls;

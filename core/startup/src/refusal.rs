@@ -24,7 +24,7 @@ pub fn refused_start(error: StartError, data_dir: &Path) -> anyhow::Error {
     let advice = if is_log_locked || is_database_locked {
         "; another process uses this data directory: stop it, or choose another --data-dir"
     } else if is_newer {
-        "; a newer etcd has written it: start that one, and run `etcdctl downgrade enable 3.7` first"
+        "; a newer etcd has written it: start that one, and run `stanchion ctl downgrade enable 3.7` first"
     } else if is(std::io::ErrorKind::StorageFull) {
         "; the disk is full: free some space, but keep the files of this directory"
     } else if denied && !data_dir.exists() {

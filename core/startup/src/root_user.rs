@@ -44,7 +44,7 @@ impl RootPassword {
         if self.password.trim() != self.password {
             tracing::warn!(
                 "the line in --root-password-file begins or ends with a blank, which is part of the password; \
-                 if that is a mistake, correct the file and run `etcdctl user passwd root`"
+                 if that is a mistake, correct the file and run `stanchion ctl user passwd root`"
             );
         }
         loop {
@@ -71,7 +71,7 @@ impl RootPassword {
             if !matches {
                 tracing::warn!(
                     "root keeps its password, which differs from --root-password-file; \
-                     change the file, or run `etcdctl user passwd root`"
+                     change the file, or run `stanchion ctl user passwd root`"
                 );
             }
             return Ok(true);

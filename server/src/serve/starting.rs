@@ -14,10 +14,11 @@ use stanchion_replica::repair::RepairError;
 use stanchion_startup::auto_join::{self, AutoJoin};
 use stanchion_startup::listeners::{self, Bound};
 use stanchion_startup::log::start_audit_log;
+use stanchion_startup::recovery::DirectoryLock;
 use stanchion_startup::refusal::refused_start;
 use stanchion_startup::settings::runtime_config;
 use stanchion_startup::volumes::Volumes;
-use stanchion_startup::{bootstrap, repair};
+use stanchion_startup::{bootstrap, repair, restored};
 use stanchion_tls::Keeper;
 
 use super::Ending;
@@ -54,6 +55,7 @@ pub(super) struct Parts<'a> {
     pub(super) asker: Asker,
     pub(super) auto_join: Option<AutoJoin<'a>>,
     pub(super) volumes: Volumes,
+    _directory: DirectoryLock,
     /// Dropping the guard writes the queued lines.
     audit: Option<(AuditLog, Flush)>,
 }
@@ -85,6 +87,7 @@ impl<'a> Parts<'a> {
             asker,
             auto_join,
             volumes: Volumes::new(config),
+            _directory: DirectoryLock::take(config)?,
             audit,
         })
     }
@@ -99,6 +102,7 @@ impl<'a> Parts<'a> {
         // The log may have appeared during the wait.
         #[cfg(feature = "tools")]
         crate::features::refuse_v2_keys(self.config).map_err(failed)?;
+        restored::set_journal_aside(self.config).map_err(failed)?;
         let settings = self.runtime_config(bootstrap, initial_peers).map_err(failed)?;
         tokio::select! {
             biased;

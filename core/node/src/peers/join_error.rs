@@ -19,7 +19,7 @@ pub enum JoinError {
     },
     /// `--initial-cluster` names another number of members than the cluster has.
     #[error(
-        "error validating peerURLs: member count is unequal: the cluster has {running} members, --initial-cluster names {given}; add this member first (etcdctl member add, with --learner if it shall not vote), and name all members"
+        "error validating peerURLs: member count is unequal: the cluster has {running} members, --initial-cluster names {given}; add this member first (stanchion ctl member add, with --learner if it shall not vote), and name all members"
     )]
     Count {
         /// Members of the running cluster.
@@ -112,7 +112,7 @@ impl Joinable {
     fn advice(self, cluster: Version) -> &'static str {
         match self {
             Joinable::Downgrading(_) => {
-                "a downgrade is under way: wait until it is over, or cancel it (etcdctl downgrade cancel), then start this member again"
+                "a downgrade is under way: wait until it is over, or cancel it (stanchion ctl downgrade cancel), then start this member again"
             }
             Joinable::UpTo(own) if cluster > own => "start a release that is at least as new as the cluster",
             Joinable::UpTo(_) => "upgrade the members of the cluster first",

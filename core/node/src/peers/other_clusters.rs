@@ -32,8 +32,8 @@ pub async fn report_other_clusters(asker: &Asker, member: &MemberHandle) -> Infa
         {
             tracing::warn!(
                 "cluster ID mismatch: this member is of cluster {own:x}, the one at {url} of cluster {other:x}; it waits \
-                 until enough members of its own cluster answer. To join that cluster, add this member there (etcdctl \
-                 member add, with --learner if it shall not vote), remove its data directory and start it with \
+                 until enough members of its own cluster answer. To join that cluster, add this member there (stanchion ctl \
+                 member add, with --learner if it shall not vote), and start it on an empty --data-dir with \
                  --initial-cluster-state=existing; if it founds a cluster, give all members the same --initial-cluster and \
                  --initial-cluster-token"
             );

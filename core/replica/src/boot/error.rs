@@ -5,11 +5,8 @@ use std::path::PathBuf;
 use crate::apply::Fatal;
 use crate::older::OlderError;
 
-/// Remedy after the loss of a file. An old copy of the directory is not one, because the member would forget
-/// votes and acknowledged entries.
-pub(crate) const WAYS_BACK: &str = "remove this member from the cluster and add it again with an empty directory (a learner with \
-    --learner); if no other member is left, make a new cluster from a snapshot or from the database file (etcdutl snapshot \
-    restore)";
+/// Remedy after the loss of a file.
+pub(crate) const WAYS_BACK: &str = "stop the member, and run `stanchion util recover --data-dir DIR`";
 
 /// Reason why a member cannot start.
 #[derive(Debug, thiserror::Error)]

@@ -55,8 +55,7 @@ pub enum RepairError {
     Boot(#[from] BootError),
     /// The flag forbids repairs.
     #[error(
-        "{what}; repairs are off: start with --max-repairs-per-day=1, or replace the member. If you have replaced the damaged \
-         files, remove {}",
+        "{what}; repairs are off, so the finding stays in {}: start with --max-repairs-per-day=1, or run `stanchion util recover --data-dir DIR`",
         journal.display()
     )]
     Off {
@@ -89,9 +88,7 @@ pub enum RepairError {
     NoDonor,
     /// The database cannot be opened, and neither the peers nor the log can replace it.
     #[error(
-        "{what}; no majority of other members can replace the database. With an archive, `stanchion util rebuild --data-dir \
-         {0} --from ARCHIVE` loses no write. Otherwise restore a snapshot. If the file exists, `stanchion util snapshot \
-         restore {0}/member/snap/db --skip-hash-check --accept-damage` keeps all readable rows",
+        "{what}; no majority of other members can replace the database: stop this one, and run `stanchion util recover --data-dir {}`",
         data_dir.display()
     )]
     Alone {
@@ -101,11 +98,7 @@ pub enum RepairError {
         data_dir: PathBuf,
     },
     /// The log of a member with `--force-new-cluster` is damaged.
-    #[error(
-        "{what}; no other member has the log. `stanchion util snapshot restore {} --skip-hash-check` makes a new member \
-         from the database",
-        db.display()
-    )]
+    #[error("{what}; no other member has the log; `stanchion util recover` continues from {}", db.display())]
     LogLost {
         /// The damage.
         what: String,

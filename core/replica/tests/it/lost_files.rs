@@ -97,7 +97,7 @@ fn a_missing_database_that_came_from_a_backup_is_named() {
     std::fs::remove_file(Layout::new(dir.path(), None).db).unwrap();
     let refused = start(dir.path(), &["a"]).unwrap_err();
     assert!(matches!(refused, BootError::MissingDatabase { .. }), "{refused}");
-    assert!(refused.to_string().contains("etcdutl snapshot restore"), "{refused}");
+    assert!(refused.to_string().contains("stanchion util recover"), "{refused}");
 }
 
 #[test]

@@ -7,10 +7,10 @@ use super::finding::{Finding, Severity};
 use crate::damage::Damage;
 use crate::survey::{Cluster, Silence};
 
-const REBUILD: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util rebuild --data-dir DIR \
-                       --from ARCHIVE # without a continuous backup, see Damage without a majority in docs/emergencies.md";
-const REBUILD_ONE: &str = "stop it last of all members (if its database is deleted, save a snapshot before any stop), and run: stanchion \
-                           util rebuild --data-dir DIR --from ARCHIVE # then start all; one rebuilt member repairs the others; \
+const RECOVER: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util recover --data-dir DIR \
+                       --from ARCHIVE # it prints a plan; omit --from without a continuous backup";
+const RECOVER_ONE: &str = "stop it last of all members (if its database is deleted, save a snapshot before any stop), and run: stanchion \
+                           util recover --data-dir DIR --from ARCHIVE # one recovered member repairs the others; \
                            without a continuous backup, see Damage on all members in docs/emergencies.md";
 const UNMOUNT: &str = "to keep the data that it serves, unmount the volume from its data directory or --wal-dir, and only then \
                        restart it. If the volume has the right data, stop all covered members, and only then start \
@@ -33,13 +33,13 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
             Err(_) => damage.iter().all(|it| it.member != seen.name()),
         });
     let voters = cluster.membership().voters().count();
-    let rebuild = match voters {
-        0 | 1 => REBUILD.to_owned(),
+    let recover = match voters {
+        0 | 1 => RECOVER.to_owned(),
         2 if may_have_donor => format!(
-            "add a third member as a learner and promote it; this one then repairs itself. Otherwise plan a pause of all writes, and {REBUILD}"
+            "add a third member as a learner and promote it; this one then repairs itself. Otherwise plan a pause of all writes, and {RECOVER}"
         ),
-        2 => format!("plan a pause of all writes, because the quorum needs both voters. Then {REBUILD}"),
-        _ => REBUILD_ONE.to_owned(),
+        2 => format!("plan a pause of all writes, because the quorum needs both voters. Then {RECOVER}"),
+        _ => RECOVER_ONE.to_owned(),
     };
     let open: Vec<_> =
         damage.iter().filter(|it| !it.is_repaired).map(|it| (it.member.clone(), it.part.clone())).collect();
@@ -69,7 +69,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
         } else if has_both {
             (
                 Severity::Error,
-                "keep it running, because its next start and a rebuild may fail; restore the cluster from a backup, or see \"Damage without a majority\" in docs/emergencies.md",
+                "keep it running until you can plan a pause, because its next start may fail; then see \"No sound majority\" in docs/emergencies.md",
             )
         } else if damage.effect == Some(Log) {
             (
@@ -77,7 +77,7 @@ pub(super) fn findings(cluster: &Cluster, damage: Vec<Damage>) -> Vec<Finding> {
                 "save a snapshot while it runs, because its next start may fail; its log has the details",
             )
         } else {
-            (Severity::Error, rebuild.as_str())
+            (Severity::Error, recover.as_str())
         };
         Finding::new(severity, "damage", &damage.member, format!("it {}", damage.fact()), remedy)
     };

@@ -227,7 +227,7 @@ fn a_damaged_member_is_not_replaced_if_no_voter_has_a_sound_database() {
     use stanchion_member::condition::{self, Condition, Damage};
     let (mut cluster, damaged) =
         (cluster(3), Condition { damage: Some(Damage::Rows), ..Condition::default() });
-    for (index, words) in ["replace the member", "replace the member", "util rebuild"].into_iter().enumerate()
+    for (index, words) in ["replace the member", "replace the member", "util recover"].into_iter().enumerate()
     {
         status(&mut cluster, index).errors = condition::to_errors(&damaged);
         assert!(super::damage::check(&cluster)[0].remedy.contains(words), "{index}");
@@ -235,7 +235,7 @@ fn a_damaged_member_is_not_replaced_if_no_voter_has_a_sound_database() {
     // The first member has left for its repair, and waits for a donor.
     let damage = crate::damage::Damage::of(&cluster);
     cluster.members[0].answer = Err(Silence::Starts);
-    assert!(super::damage::findings(&cluster, damage)[0].remedy.contains("util rebuild"));
+    assert!(super::damage::findings(&cluster, damage)[0].remedy.contains("util recover"));
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub(super) async fn flip(path: &Path, text: &str) {
     while flip_all() {}
 }
 
-fn first_segment(member: &Member) -> PathBuf {
+pub(super) fn first_segment(member: &Member) -> PathBuf {
     file(member, "member/wal/0000000000000000-0000000000000000.wal")
 }
 
@@ -187,7 +187,7 @@ async fn a_forced_start_of_a_stalled_member_names_the_rebuild_that_keeps_all_wri
     member.set("force-new-cluster", "true");
     member.start();
     assert_eq!(member.ended().await.code(), Some(1));
-    assert!(member.said("stanchion util rebuild"));
+    assert!(member.said("stanchion util recover"));
     super::backup::done(
         dir.path(),
         &["rebuild", "--from", "archive", "--data-dir", &flag(member, "data-dir")],
@@ -225,8 +225,9 @@ async fn a_restore_ends_the_repair_that_waits() {
     }
     members[0].start();
     has_balance(&members[0]).await;
-    assert_eq!(members[0].lines(&["repaired damage", "began again"]), 1);
-    assert!(!members[0].said("dropped log entries"));
+    assert!(!members[0].said("repaired damage"));
+    let status = ctl(&members[0], "status").1;
+    assert!(status.contains("m0") && !status.contains("damage"), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -576,7 +577,7 @@ async fn a_single_member_names_damaged_keys_and_is_rebuilt_from_its_archive() {
         pb::PutRequest { key: "account".into(), value: "0".into(), prev_kv: true, ..Default::default() };
     assert_eq!(member.kv().put(swap).await.unwrap_err().code(), Code::DataLoss);
     assert_eq!(get(member, "other").await.as_deref(), Some("sound"));
-    assert!(ctl(member, "doctor").1.contains("stanchion util rebuild"));
+    assert!(ctl(member, "doctor").1.contains("stanchion util recover"));
     let revision = put(member, "last", "write").await;
     member.kv().compact(pb::CompactionRequest { revision, physical: true }).await.unwrap();
 

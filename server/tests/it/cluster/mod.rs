@@ -18,6 +18,7 @@ mod leases;
 mod logins;
 mod proxy;
 mod quorum;
+mod recovery;
 mod refusals;
 mod repairs;
 mod replacement;

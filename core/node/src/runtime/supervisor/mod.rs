@@ -26,11 +26,7 @@ use crate::shared::{Fatal, Supervision, own_version};
 pub(crate) use scrubber::Scrubber;
 
 /// The remedy for an only voter that cannot use its database.
-const WAYS_OUT: &str = "with a continuous backup, `stanchion util rebuild` loses no write. Otherwise restore a snapshot, or keep \
-                        all readable keys with `stanchion util snapshot restore DATA_DIR/member/snap/db --skip-hash-check \
-                        --accept-damage`, which drops the writes that only the log has. If only a value is damaged, back up \
-                        the directory and run `etcdutl hashkv DATA_DIR/member/snap/db` from a release of etcd instead: the next \
-                        start accepts the value, and keeps all writes";
+const WAYS_OUT: &str = "run `stanchion util recover --data-dir DIR`, with --from if there is an archive";
 
 /// Creates the supervisor of a member that has opened its files. `finding` is the damage that the start has not repaired.
 pub(crate) fn create(

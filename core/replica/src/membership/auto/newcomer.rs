@@ -367,8 +367,7 @@ impl Newcomer {
         let found = remains(&*self.disk, &self.layout)?.filter(|_| self.agreements.foundings.is_empty());
         Ok(found.map(|dir| {
             format!(
-                "no member has a log, but {} has data of a cluster; restore it (stanchion util snapshot restore), or \
-                 delete it for a new cluster",
+                "no member has a log, but {} has data of a cluster; restore it (stanchion util recover), or choose another --data-dir",
                 dir.display()
             )
         }))
