@@ -167,8 +167,10 @@ func (d Day) Check() error {
 	switch {
 	case runbooks > 1:
 		return errors.New("an operator follows one runbook at a time")
-	case destroyed != "" && d.Hit(Restore) != "":
-		return errors.New("a restore would undo the damage")
+	case destroyed != "" && d.Hit(Restore, PowerCut) != "":
+		return errors.New("a restore or a power cut would undo the damage")
+	case d.Has(Backup) && d.Hit(PowerCut) != "":
+		return errors.New("an archive would keep the writes that a power cut loses")
 	case d.Size > 1 && len(destroyed) > d.Size-d.Majority():
 		return errors.New("a majority of the members must keep its data")
 	}

@@ -88,6 +88,7 @@ func TestBadItemsAreRefusedWithTheirCause(t *testing.T) {
 		"kill@a:4s-9s kill@abc:5s-9s":  "once",
 		"defrag@abc:4s snapshot@a:4s":  "one runbook",
 		"restore@abc:4s old-rot@a:10s": "undo the damage",
+		"backup power-cut@abc:4s":      "would keep the writes",
 	} {
 		_, err := Parse(0, strings.Fields(text))
 		require.ErrorContains(t, err, cause, text)

@@ -19,7 +19,7 @@ var options = []struct {
 
 // reacts has the events to which a setting reacts. Independent draws would seldom bring both together.
 var reacts = map[Option][]EventKind{
-	AutoJoin: {Wipe, Rollback, LateMount, Replace, DeleteLog},
+	AutoJoin: {Wipe, Rollback, LateMount, Replace, DeleteLog, PowerCut},
 	Priority: Sicknesses,
 	Backup:   {ClockAhead, ClockBehind, Restore},
 	Scrub:    {Rot, OldRot, Spoil, DeleteDB, DeleteLog, DeleteCheckpoint},

@@ -55,6 +55,9 @@ const (
 	Restore        EventKind = "restore"
 	Replace        EventKind = "replace"
 	RollingRestart EventKind = "rolling-restart"
+
+	// All disks lose synced writes, and the operator follows the advice of the members.
+	PowerCut EventKind = "power-cut"
 )
 
 // The events that can make a member sick. To a paused member, both its disk and its peers seem slow.
@@ -116,6 +119,7 @@ var traits = map[EventKind]trait{
 	Restore:          {weight: 2, reach: allMembers, runbook: true, silences: true},
 	Replace:          {weight: 2, reach: oneMember, runbook: true, silences: true, destroys: true, needsPeers: true},
 	RollingRestart:   {weight: 2, reach: allMembers, runbook: true, silences: true},
+	PowerCut:         {weight: 3, reach: allMembers, runbook: true, silences: true, notOnEtcd: true},
 }
 
 // Destroys returns whether the member loses data.

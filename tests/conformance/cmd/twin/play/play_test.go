@@ -42,12 +42,11 @@ func TestAWatcherMustSeeEachWriteOnceAndInOrder(t *testing.T) {
 }
 
 func TestTheCommandsOfARemedyAreFound(t *testing.T) {
-	const remove, rebuild = "ETCDCTL_USER=root stanchion ctl member remove 1f", "stanchion util rebuild --data-dir DIR --from ARCHIVE"
+	const remove, recovery = "ETCDCTL_USER=root stanchion ctl member remove 1f", "stanchion util recover --data-dir DIR --from ARCHIVE"
 	for text, expected := range map[string]remedy{
 		"stanchion ctl compact 7; stanchion ctl alarm disarm":                   {script: "stanchion ctl compact 7; stanchion ctl alarm disarm"},
 		"on its machine: systemctl start it. If it is lost for good: " + remove: {script: remove, onlyIfLost: true},
-		"stop it, and run: " + rebuild:                                          {script: rebuild, stopsMember: true},
-		"stop it, and run: " + rebuild + " # or see Damage without a majority":  {script: rebuild, stopsMember: true, salvages: true},
+		"stop it, and run: " + recovery + " # it prints a plan":                 {script: recovery, recovers: true},
 		"start the missing members. If none is missing, replace the member":     {replacesMember: true},
 		"remove no member, because it may have the right data":                  {comparesSides: true},
 		"see what takes the space (stanchion ctl du), or raise the quota":       {},

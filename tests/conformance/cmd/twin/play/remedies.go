@@ -39,10 +39,8 @@ type remedy struct {
 	script string
 	// onlyIfLost: they are meant for a member whose data is lost.
 	onlyIfLost bool
-	// stopsMember: the member must be stopped meanwhile.
-	stopsMember bool
-	// salvages: without a continuous backup, the manual's restore with --accept-damage takes the place of the commands.
-	salvages bool
+	// recovers: they are `util recover` for the stopped member.
+	recovers bool
 	// replacesMember: the text has no commands, and asks for the runbook that replaces a member.
 	replacesMember bool
 	// comparesSides: the text leaves it to the operator to find the members with wrong data.
@@ -63,11 +61,8 @@ func readRemedy(text string) remedy {
 	if strings.HasSuffix(before, "watch: ") {
 		return remedy{}
 	}
-	script, comment, _ := strings.Cut(text[found[2]:], " # ")
-	return remedy{
-		script: script, onlyIfLost: strings.Contains(before, "lost for good"), stopsMember: strings.HasPrefix(before, "stop it"),
-		salvages: strings.Contains(comment, "Damage without a majority"),
-	}
+	script, _, _ := strings.Cut(text[found[2]:], " # ")
+	return remedy{script: script, onlyIfLost: strings.Contains(before, "lost for good"), recovers: strings.HasPrefix(script, recoverCommand)}
 }
 
 func (p *play) noteFounders() {
@@ -153,10 +148,10 @@ func (p *play) apply(a record.Advice) (output, removed string) {
 		p.machine(a.Subject).rejoin()
 	case r.comparesSides:
 		err = p.replaceWrongSide(ctx)
-	case r.salvages && !p.day.Has(day.Backup):
-		err = p.salvage(ctx, p.machine(a.Subject))
+	case r.recovers:
+		err = p.recoverDamaged(ctx, p.machine(a.Subject))
 	default:
-		output, removed = p.runScript(ctx, r, a.Subject)
+		output, removed = p.runScript(ctx, r)
 	}
 	if err = errors.Join(err, p.awaitWhole(ctx)); err != nil {
 		output += "; " + err.Error()
@@ -207,32 +202,8 @@ func (p *play) replaceWrongSide(ctx context.Context) error {
 	return nil
 }
 
-// salvage follows "Damage without a majority" in docs/emergencies.md for a single member without a backup.
-func (p *play) salvage(ctx context.Context, m *machine) error {
-	isCanaryDamaged := p.readCanary(ctx, m, m.admin) != nil
-	release := m.halt(syscall.SIGTERM)
-	err := p.restoreSnapshot(ctx, m, filepath.Join(m.Dir, database), "--skip-hash-check", "--accept-damage")
-	release()
-	if err != nil || !isCanaryDamaged {
-		return err
-	}
-	return insist(ctx, func(ctx context.Context) error {
-		_, err := m.admin.Put(ctx, canaryKey, canaryValue)
-		return err
-	})
-}
-
 // runScript runs the commands of a remedy as they are printed. Members that they remove are added again with empty volumes.
-func (p *play) runScript(ctx context.Context, r remedy, subject string) (output, removed string) {
-	release := func() {}
-	if r.stopsMember {
-		m := p.machine(subject)
-		release = m.halt(syscall.SIGTERM)
-		r.script = strings.Replace(r.script, " DIR", " "+m.Dir, 1)
-	}
-	if p.day.Has(day.Backup) {
-		r.script = strings.Replace(r.script, " ARCHIVE", " "+p.archive, 1)
-	}
+func (p *play) runScript(ctx context.Context, r remedy) (output, removed string) {
 	for _, found := range compaction.FindAllStringSubmatch(r.script, -1) {
 		revision, err := strconv.ParseInt(found[1], 10, 64)
 		must("the revision of a remedy", err)
@@ -248,7 +219,6 @@ func (p *play) runScript(ctx context.Context, r remedy, subject string) (output,
 			break
 		}
 	}
-	release()
 	for _, m := range p.machines {
 		if p.isRemoved(m) {
 			removed += m.Name

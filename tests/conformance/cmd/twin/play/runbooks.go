@@ -37,6 +37,8 @@ func (p *play) scheduleRunbook(e day.Event) {
 			p.step("snapshot", e.At, func(ctx context.Context) error { return p.saveSnapshot(ctx, p.machine(e.At)) })
 		case day.Restore:
 			p.step("restore", "", p.restore)
+		case day.PowerCut:
+			p.step("power cut", "", p.cutPower)
 		case day.Replace:
 			p.step("replace", "", func(ctx context.Context) error { return p.replace(ctx, p.machine(e.At)) })
 		case day.RollingRestart:
@@ -117,13 +119,7 @@ func checkSnapshot(file []byte) error {
 // restore locks the clients out, saves a snapshot, and restores it on all members. No client has seen a later state, so the
 // history continues.
 func (p *play) restore(ctx context.Context) error {
-	lockOut := func(isBlocked bool) {
-		for _, l := range p.clientLines {
-			l.setBlocked(isBlocked)
-		}
-	}
-	lockOut(true)
-	defer lockOut(false)
+	defer p.lockOut()()
 	err := insist(ctx, func(attempt context.Context) error {
 		m, err := p.anyServing(attempt, nil)
 		if err != nil {
@@ -134,8 +130,7 @@ func (p *play) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	releases := make([]func(), len(p.machines))
-	together(len(p.machines), func(i int) { releases[i] = p.machines[i].halt(syscall.SIGKILL) })
+	defer p.haltAll()()
 	// The former archive belongs to the former cluster.
 	former := "--backup-to=" + p.archive
 	p.archive = p.newDirectory("archive")
@@ -145,14 +140,33 @@ func (p *play) restore(ctx context.Context) error {
 			m.Flags[i] = "--backup-to=" + p.archive
 		}
 	}
-	for _, release := range releases {
-		release()
-	}
 	return err
 }
 
-// restoreSnapshot replaces the volume of a stopped member. `source` is the file, with further flags.
-func (p *play) restoreSnapshot(ctx context.Context, m *machine, source ...string) error {
+// lockOut ends the connections of all clients, and prevents new ones until `admit` is called.
+func (p *play) lockOut() (admit func()) {
+	block := func(isBlocked bool) {
+		for _, l := range p.clientLines {
+			l.setBlocked(isBlocked)
+		}
+	}
+	block(true)
+	return func() { block(false) }
+}
+
+// haltAll kills all members, and prevents their starts until `release` is called.
+func (c *cluster) haltAll() (release func()) {
+	releases := make([]func(), len(c.machines))
+	together(len(c.machines), func(i int) { releases[i] = c.machines[i].halt(syscall.SIGKILL) })
+	return func() {
+		for _, release := range releases {
+			release()
+		}
+	}
+}
+
+// restoreSnapshot replaces the volume of a stopped member.
+func (p *play) restoreSnapshot(ctx context.Context, m *machine, file string) error {
 	dir := filepath.Join(p.newDirectory("restored"), m.Name)
 	defer os.RemoveAll(dir)
 	tool := []string{harness.Tool(Etcd, "etcdutl")}
@@ -161,7 +175,7 @@ func (p *play) restoreSnapshot(ctx context.Context, m *machine, source ...string
 	}
 	args := append(tool[1:], "snapshot", "restore", "--data-dir="+dir, "--name="+m.Name, "--initial-advertise-peer-urls="+m.Peer,
 		"--initial-cluster="+p.list, "--initial-cluster-token=restored")
-	err := execute(p.command(ctx, m.Name, tool[0], append(args, source...)...))
+	err := execute(p.command(ctx, m.Name, tool[0], append(args, file)...))
 	if err == nil {
 		m.volume.replace(dir)
 	}

@@ -69,7 +69,7 @@ func (i *inspection) hasCause(check, subject string) bool {
 	isSound := isCalm || isMember && isIn(subject, sound)
 	switch check {
 	case "damage":
-		return isIn(subject, destroyed)
+		return isIn(subject, destroyed+i.soFar(day.PowerCut))
 	case "data":
 		return isIn(subject, destroyed) || subject == "cluster" && destroyed != ""
 	case "disk-space":

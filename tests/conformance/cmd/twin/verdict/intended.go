@@ -79,6 +79,14 @@ var Intended = []Difference{
 		},
 	},
 	{
+		"After a power cut that loses synced writes, several members wait for `util recover`.",
+		"They may have lost votes and acknowledged writes. etcd does not notice that.",
+		func(t Twins, f Finding) bool {
+			hasFailed := f.Call.Client == record.Operator && f.Call.Outcome != record.Succeeded
+			return !hasFailed && t.Ours.During(f.Widen(notice, 0), day.PowerCut) != ""
+		},
+	},
+	{
 		"A request that needs a damaged row fails.",
 		"etcd returns the wrong value.",
 		func(t Twins, f Finding) bool {

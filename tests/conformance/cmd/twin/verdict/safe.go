@@ -88,7 +88,7 @@ func (t Twins) unsyncedWrites() (findings []Finding) {
 
 // exposed returns the members whose data an event can have damaged, or can have made differ from that of another member.
 func (t Twins) exposed() string {
-	if len(t.amnesias()) > 0 {
+	if len(t.amnesias()) > 0 || t.Day.Hit(day.PowerCut) != "" {
 		return t.Day.Members()
 	}
 	members := t.Day.Destroyed()
@@ -169,7 +169,9 @@ var (
 	lostLog = regexp.MustCompile(`already been bootstrapped|has lost its log|the log \S+ is missing|newer than the log|needs a new id`)
 	noDonor = regexp.MustCompile(`no other member can send its own`)
 	// noRepair is the advice to a member whose database cannot be replaced.
-	noRepair = regexp.MustCompile(`stanchion util rebuild`)
+	noRepair = regexp.MustCompile(`stanchion util recover`)
+	// hasLaterEntries: the member has committed entries that the others have forgotten.
+	hasLaterEntries = regexp.MustCompile(`conflicts with the committed log`)
 	// inReplacement: the member is removed, or cannot join yet.
 	inReplacement = regexp.MustCompile(`removed from (the|its) cluster|cannot fetch cluster info|error validating peerURLs|no member tells the cluster's version`)
 )
@@ -189,6 +191,7 @@ func (t Twins) mayEnd(exit record.Exit) bool {
 	needsOperator := says(lostLog) && had(day.Wipe, day.Rollback, day.LateMount, day.DeleteLog, day.Spoil) ||
 		had(damages...) && (says(noDonor) && t.Day.Etcd != "" || says(noRepair) && t.Day.Size == 1)
 	return needsOperator && !t.mustHealItself() ||
+		says(lostLog) && had(day.PowerCut) || says(hasLaterEntries) && len(t.amnesias()) > 0 ||
 		says(noSpace) && had(day.FullDisk) ||
 		says(inReplacement) && (had(day.Replace) || isTreated) ||
 		meetsMount || strings.Contains(exit.Log, "a volume covers") && had(day.LateMount)

@@ -42,7 +42,7 @@ const (
 )
 
 // restarts are the events that give a member a new process.
-var restarts = []day.EventKind{day.Kill, day.Stop, day.Wipe, day.Rollback, day.LateMount, day.Restore, day.Replace, day.RollingRestart}
+var restarts = []day.EventKind{day.Kill, day.Stop, day.Wipe, day.Rollback, day.LateMount, day.Restore, day.Replace, day.RollingRestart, day.PowerCut}
 
 // inspection judges what Stanchion has said at one time.
 type inspection struct {
@@ -180,7 +180,7 @@ func (i *inspection) service(member string, names ...string) service {
 		}
 	}
 	switch {
-	case calls == 0 || i.Ours.During(period, day.Restore) != "":
+	case calls == 0 || i.Ours.During(period, day.Restore, day.PowerCut) != "":
 		return unclear
 	case quick == calls && i.isSteady():
 		return prompt
