@@ -25,7 +25,6 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures_util::task::AtomicWaker;
 use prost::Message;
 use stanchion_api::etcdserverpb::ResponseHeader;
 use tokio::task::JoinSet;
@@ -41,7 +40,6 @@ use crate::calls::request::{Request, Serve, Serving};
 use crate::calls::route::Route;
 use crate::calls::spans::CallSpans;
 use crate::calls::subject::{Subject, logged};
-use crate::connection::wake_flag::WakeFlag;
 use crate::flows::{Permit, Prefix, Requester, micros};
 use crate::{Front, Inbound, Outbound, Raw};
 use stanchion_member::flows::Usage;
@@ -297,7 +295,7 @@ pub(crate) async fn server_stream(
 ) -> Result<Outbound<()>, Status> {
     let mut counted = Counted::begin(&front, route, &mut call_info, Subject::of(request.message()));
     counted.received(request.bytes().len());
-    let end = route.is_endless.then(|| End::of(&front, &call_info));
+    let end = route.is_endless.then(|| end_of(&front, &call_info));
     if let Some(upstream) = front.upstream_of(route) {
         let opened = upstream.stream(call_info.forwarded(route.path, request.bytes())).await;
         return answers(counted, end, opened.map(forwarded), true);
@@ -329,7 +327,7 @@ pub(crate) async fn both_stream<Req: 'static>(
         requests,
         _token: keep_token(&front, route, &call_info),
     };
-    let end = Some(End::of(&front, &call_info));
+    let end = Some(end_of(&front, &call_info));
     let admitted = front.admit_recorded(call_info, route, "stream", &(), &mut counted.line);
     let opened = match admitted.await {
         Ok(call) => counted.traced(serve(front, call, Box::pin(received))).await,
@@ -397,30 +395,17 @@ struct Answers {
 }
 
 /// Ends a stream without an end of its own: when the member stops, or lacks a leader that the call requires.
-struct End {
-    reason: Pin<Box<dyn Future<Output = RpcError> + Send>>,
-    task: Arc<AtomicWaker>,
-    /// Polling `reason` for each response would take longer than this check.
-    woken: WakeFlag,
-}
+type End = Pin<Box<dyn Future<Output = RpcError> + Send>>;
 
-impl End {
-    fn of(front: &Arc<Front>, call_info: &CallInfo<'_>) -> End {
-        let (front, needs_leader, task) = (front.clone(), call_info.needs_leader(), Arc::default());
-        // Without this adapter, a poll may return before it has stored the waker.
-        let reason = Box::pin(unconstrained(async move {
-            tokio::select! {
-                () = front.stopping() => STOPPED,
-                () = front.leader_lost(), if needs_leader => NO_LEADER,
-            }
-        }));
-        End { reason, woken: WakeFlag::new(&task), task }
-    }
-
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<RpcError> {
-        self.task.register(context.waker());
-        if self.woken.take() { self.reason.as_mut().poll(&mut self.woken.context()) } else { Poll::Pending }
-    }
+fn end_of(front: &Arc<Front>, call_info: &CallInfo<'_>) -> End {
+    let (front, needs_leader) = (front.clone(), call_info.needs_leader());
+    // Without this adapter, a poll may return before it has stored the waker.
+    Box::pin(unconstrained(async move {
+        tokio::select! {
+            () = front.stopping() => STOPPED,
+            () = front.leader_lost(), if needs_leader => NO_LEADER,
+        }
+    }))
 }
 
 impl Stream for Answers {
@@ -429,9 +414,9 @@ impl Stream for Answers {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut next = self.answers.as_mut().poll_next(context);
         if next.is_pending()
-            && let Some(Poll::Ready(reason)) = self.end.as_mut().map(|end| end.poll(context))
+            && let Some(Poll::Ready(reason)) = self.end.as_mut().map(|end| end.as_mut().poll(context))
         {
-            self.answers = Box::pin(tokio_stream::empty());
+            (self.answers, self.end) = (Box::pin(tokio_stream::empty()), None);
             next = Poll::Ready(Some(Err(reason.into())));
         }
         match &next {
