@@ -29,7 +29,7 @@ impl SharedJournal {
         let result = change(&mut journal);
         let gauges = &self.metrics.server.damage;
         gauges.reset();
-        for event @ Event { at, part, what, remedy } in journal.events() {
+        for event @ Event { at, part, what, remedy, .. } in journal.events() {
             let repair = remedy.map_or_else(|| PENDING.to_owned(), |remedy| remedy.to_string());
             gauges.with_label_values(&[&part.to_string(), &repair]).set(at.cast_signed());
             let was_tolerated = |last: &Event| last.remedy == Some(Remedy::None) && last.what == *what;

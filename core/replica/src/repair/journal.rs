@@ -33,7 +33,7 @@ const DAY_SECONDS: u64 = 24 * 60 * 60;
 /// The word in logs and metrics for an event without a [`Remedy`].
 pub const PENDING: &str = "pending";
 
-/// The beginning of the description with which a member records that it is outvoted.
+/// The beginning of the description of an outvote. Earlier releases have no other mark for one.
 pub(crate) const OUTVOTED: &str = "the majority of the members has other data";
 
 /// A part of the data directory.
@@ -109,17 +109,17 @@ pub struct Event {
     pub what: String,
     /// The response; `None` while the repair is pending.
     pub remedy: Option<Remedy>,
+    /// The majority has had other data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outvote: bool,
 }
 
 impl Event {
     /// Creates a pending event.
     #[must_use]
     pub fn new(at: u64, part: Part, what: impl fmt::Display) -> Event {
-        Event { at, part, what: what.to_string().chars().take(WHAT_MAX).collect(), remedy: None }
-    }
-
-    fn is_outvote(&self) -> bool {
-        self.remedy == Some(Remedy::None) && self.what.starts_with(OUTVOTED)
+        let what = what.to_string().chars().take(WHAT_MAX).collect();
+        Event { at, part, what, remedy: None, is_outvote: false }
     }
 }
 
@@ -127,6 +127,9 @@ impl Event {
 struct Contents {
     format: u32,
     events: Vec<Event>,
+    /// The writer has set [`Event::is_outvote`]. Earlier releases drop both fields.
+    #[serde(default)]
+    marks_outvotes: bool,
     /// Indexes of log entries that had no effect, because they needed damaged rows.
     refused: Vec<u64>,
     /// Index and [`entry_checksum`] of these entries. Commit 0931da81 ignores the field, and writes none.
@@ -186,14 +189,20 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<Contents> {
     let checked = text.split_once('\n').filter(|(json, sum)| sum.trim_end() == checksum(json));
     let (json, _) = checked.ok_or_else(|| io::Error::other("its checksum is wrong"))?;
     let contents = serde_json::from_str(json).ok().filter(|contents: &Contents| contents.format == FORMAT);
-    contents.ok_or_else(|| io::Error::other("it has an unknown format"))
+    let mut contents = contents.ok_or_else(|| io::Error::other("it has an unknown format"))?;
+    if !std::mem::replace(&mut contents.marks_outvotes, true) {
+        for event in &mut contents.events {
+            event.is_outvote = event.remedy == Some(Remedy::None) && event.what.starts_with(OUTVOTED);
+        }
+    }
+    Ok(contents)
 }
 
 impl Journal {
     /// Reads the journal. A member without damage has no file.
     #[must_use]
     pub fn open(disk: Arc<dyn Disk>, layout: &Layout) -> Journal {
-        let empty = Contents { format: FORMAT, ..Contents::default() };
+        let empty = Contents { format: FORMAT, marks_outvotes: true, ..Contents::default() };
         let (contents, fault) = match read(&*disk, &layout.repairs) {
             Ok(contents) => (contents, None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => (empty, None),
@@ -284,7 +293,8 @@ impl Journal {
             return self.save();
         }
         let remedy = (!is_pending).then_some(Remedy::None);
-        let event = Event { remedy, ..Event::new(seconds, finding.part(), &finding.what) };
+        let is_outvote = finding.damage == Damage::Diverged && !is_pending;
+        let event = Event { remedy, is_outvote, ..Event::new(seconds, finding.part(), &finding.what) };
         let is_repeated =
             |last: &Event| Event { at: seconds, ..last.clone() } == event && self.events().contains(last);
         if self.last_finding.as_ref().is_some_and(is_repeated) {
@@ -294,7 +304,7 @@ impl Journal {
         self.contents.events.pop_if(|last| {
             last.part == event.part
                 && last.remedy == Some(Remedy::None)
-                && (!last.is_outvote() || event.is_outvote())
+                && (!last.is_outvote || is_outvote)
         });
         self.record(event)
     }
@@ -316,7 +326,7 @@ impl Journal {
                 Some(Remedy::Fetched | Remedy::Replayed | Remedy::Restored | Remedy::NewId)
             )
         };
-        self.events().iter().rev().take_while(|event| !is_replaced(event)).any(Event::is_outvote)
+        self.events().iter().rev().take_while(|event| !is_replaced(event)).any(|event| event.is_outvote)
     }
 
     /// Whether members have had different data, and no comparison has confirmed this database since.
@@ -348,7 +358,7 @@ impl Journal {
         if !std::mem::take(&mut self.contents.is_disputed) && !self.was_outvoted() {
             return Ok(());
         }
-        self.contents.events.retain(|event| !event.is_outvote());
+        self.contents.events.retain(|event| !event.is_outvote);
         self.save()
     }
 
@@ -503,6 +513,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_journal_of_an_earlier_release_marks_an_outvote_by_its_text() {
+        let (disk, layout, open) = opener();
+        open().record_finding(1, &Finding::new(Damage::Rows, OUTVOTED), false).unwrap();
+        assert!(!open().was_outvoted());
+        let json = r#"{"format":1,"events":[{"at":5,"part":"database","what":"the majority of the members has other data: keys","remedy":"none"}],"refused":[],"peers":[]}"#;
+        small_file::write(&disk, &layout.repairs, format!("{json}\n{}\n", checksum(json)).as_bytes())
+            .unwrap();
+        assert!(open().was_outvoted());
+        open().refuse(9, b"writes the file again").unwrap();
+        assert!(open().was_outvoted());
+    }
+
+    #[test]
     fn a_dispute_is_no_event_and_lasts_until_the_database_is_confirmed() {
         let (_, _, open) = opener();
         open().record_finding(1, &Finding::new(Damage::Disputed, "keys"), false).unwrap();
@@ -516,7 +539,7 @@ mod tests {
     #[test]
     fn an_outvote_lasts_until_the_database_is_confirmed_or_replaced() {
         let (_, _, open) = opener();
-        let outvote = || open().record_finding(1, &Finding::new(Damage::Diverged, OUTVOTED), false).unwrap();
+        let outvote = || open().record_finding(1, &Finding::new(Damage::Diverged, "keys"), false).unwrap();
         outvote();
         open().record_finding(2, &Finding::new(Damage::Stalled, "page 7"), false).unwrap();
         assert!(open().was_outvoted());
