@@ -85,51 +85,22 @@ pub fn is_damaged(snapshot: &Snapshot) -> bool {
     snapshot.data.starts_with(DAMAGED)
 }
 
-/// The result of [`keep_checked_rows`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CheckedRows {
-    /// The received database contradicts none.
-    Same,
-    /// The received database has them now.
-    Kept,
-    /// It has another history, other permissions, missing rows or damage, so only the own file has them.
-    Contradicted,
-}
-
-/// Keeps the own rows up to the revision `checked` in a received database. The leader may have damage from before
-/// its checksums, and the next comparison shows it.
-pub(crate) fn keep_checked_rows(
+/// Whether a received database contradicts the own rows up to the revision `checked`, or the own access control. The leader may
+/// have damage from before its checksums, so the own file may be the last right one.
+pub(crate) fn contradicts(
     own: &ReadTxn,
     checked: i64,
     disk: &Arc<dyn Disk>,
     received: &Path,
-) -> Result<CheckedRows, Error> {
-    let correct = |_| own.correct_copy(disk.clone(), received, checked);
-    let difference = || own.find_difference(disk.clone(), received, checked, &[]);
-    let corrected = difference().and_then(|row| row.map(correct).transpose());
-    match corrected.and_then(|rows| Ok((rows, has_other_access(own, disk, received)?))) {
-        Ok((_, true)) => Ok(CheckedRows::Contradicted),
-        Ok((None, _)) => Ok(CheckedRows::Same),
-        Ok((Some(rows), _)) if rows.is_empty() || !matches!(difference(), Ok(None)) => {
-            Ok(CheckedRows::Contradicted)
-        }
-        Ok((Some(rows), _)) => {
-            tracing::error!(
-                revisions = ?rows.iter().map(|row| row.main).collect::<Vec<_>>(),
-                "rows of the leader's database do not match this member's checksums; it keeps its own"
-            );
-            Ok(CheckedRows::Kept)
-        }
+) -> Result<bool, Error> {
+    let row = own.find_difference(disk.clone(), received, checked, &[]);
+    match row.and_then(|row| Ok(row.is_some() || has_other_access(own, disk, received)?)) {
         Err(error) if error.is_damage() => {
             tracing::warn!(%error, "the leader's database could not be compared with the own one");
             // Only its key index makes the own database fail here. A new member has nothing to keep.
-            Ok(if checked > 1 && own.check_index().is_ok() {
-                CheckedRows::Contradicted
-            } else {
-                CheckedRows::Same
-            })
+            Ok(checked > 1 && own.check_index().is_ok())
         }
-        Err(error) => Err(error),
+        compared => compared,
     }
 }
 
@@ -212,23 +183,23 @@ mod tests {
         };
         let (own, received) = (create("db".as_ref()), Path::new("received"));
         drop(create(received));
-        let compare = || keep_checked_rows(&own.read(), 2, &disk, received).unwrap();
-        assert_eq!(compare(), CheckedRows::Same);
+        let compare = || contradicts(&own.read(), 2, &disk, received).unwrap();
+        assert!(!compare());
 
         let mut editor = RecordEditor::open(disk.clone(), received, None).unwrap();
         schema::put_role(&mut editor, &schema::RoleRecord { name: "other".into(), permissions: Vec::new() });
         editor.commit().unwrap();
-        assert_eq!(compare(), CheckedRows::Contradicted);
+        assert!(compare());
         let mut editor = RecordEditor::open(disk.clone(), received, None).unwrap();
         schema::put_auth_revision(&mut editor, 2);
         editor.commit().unwrap();
-        assert_eq!(compare(), CheckedRows::Same, "a later change explains the role");
+        assert!(!compare(), "a later change explains the role");
 
         let at = disk.read(received).unwrap().windows(8).position(|it| it == b"precious").unwrap();
         disk.open(received, OpenOptions::write())
             .unwrap()
             .write_all_at(&[0; PAGE], (at - at % PAGE) as u64)
             .unwrap();
-        assert_eq!(compare(), CheckedRows::Contradicted);
+        assert!(compare());
     }
 }

@@ -370,9 +370,6 @@ impl ApplierLoop {
         tracing::info!("applySnapshot: opened snapshot backend");
         let revision = store.revision();
         self.shared.store.replace(store);
-        if self.machine.has_kept_rows() && !is_disputed {
-            self.shared.supervision.join_dispute();
-        }
         self.publish_settings()?;
         self.peers.update_members(self.machine.applier().cluster());
         let applied = self.machine.applier().applied();

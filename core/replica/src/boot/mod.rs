@@ -24,7 +24,7 @@ use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
 use crate::older;
 use crate::repair::{Journal, read_log_end};
-use crate::snapshot::{CheckedRows, UNLISTED, conf_state, keep_checked_rows, keep_disputed, of_image};
+use crate::snapshot::{UNLISTED, conf_state, contradicts, keep_disputed, of_image};
 
 mod base;
 mod error;
@@ -406,9 +406,8 @@ impl Boot<'_> {
                 return Ok((store, recovered, base(applied)?.ok_or(too_old)?));
             }
             let path = snapshots.database(newest.index)?;
-            let is_contradicted = store.is_verified()
-                && keep_checked_rows(&store.read(), store.revision(), &self.disk, &path)?
-                    == CheckedRows::Contradicted;
+            let is_contradicted =
+                store.is_verified() && contradicts(&store.read(), store.revision(), &self.disk, &path)?;
             drop(store);
             let journal = Journal::open(self.disk.clone(), self.layout);
             if is_contradicted || journal.has_differed() {

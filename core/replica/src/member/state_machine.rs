@@ -22,7 +22,7 @@ use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
 use crate::membership::Change;
 use crate::older::{OlderError, members_of_snapshot};
-use crate::snapshot::{CheckedRows, keep_checked_rows, keep_disputed};
+use crate::snapshot::{contradicts, keep_disputed};
 use crate::supervisor::{Damage, Finding};
 
 /// Result of an applied batch.
@@ -70,7 +70,6 @@ pub struct StateMachine {
     checked_revision: Option<i64>,
     /// The last snapshot came during a dispute. Further files would fill the disk with copies of the leader.
     has_kept_database: bool,
-    has_kept_rows: bool,
 }
 
 impl StateMachine {
@@ -89,7 +88,6 @@ impl StateMachine {
             revocations: Revocations::default(),
             checked_revision: None,
             has_kept_database: false,
-            has_kept_rows: false,
         }
     }
 
@@ -184,7 +182,7 @@ impl StateMachine {
     /// Replaces the whole state with the database that was received for the leader's snapshot at `index`.
     /// Returns the new store. Transactions on the old one can go on.
     ///
-    /// If members differ (`is_disputed`), or the new file has another history, the old file may be the last right one, and stays as `db.disputed`.
+    /// If members differ (`is_disputed`), or the new file contradicts checked rows, the old file may be the last right one, and stays as `db.disputed`.
     ///
     /// # Errors
     /// The database is missing or cannot be read. The member must stop, and the next start tries again.
@@ -200,13 +198,10 @@ impl StateMachine {
             self.checked_revision = Some(own.revision());
         }
         let received = files.snapshots.database(index)?;
-        let kept = self.checked_revision.map(|it| keep_checked_rows(&own.read(), it, &files.disk, &received));
-        let kept = kept.transpose()?;
-        self.has_kept_rows = kept == Some(CheckedRows::Kept);
-        // Without checksums, the member would lose the dispute about the rows that it has kept.
-        let stays_verified = self.has_kept_rows && own.is_verified();
+        let compared = self.checked_revision.map(|it| contradicts(&own.read(), it, &files.disk, &received));
+        let is_contradicted = compared.transpose()? == Some(true);
         let begins_dispute = !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed;
-        if begins_dispute || kept == Some(CheckedRows::Contradicted) {
+        if begins_dispute || is_contradicted {
             keep_disputed(&*files.disk, &files.layout.db, index)
                 .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;
         }
@@ -218,20 +213,11 @@ impl StateMachine {
             );
             return Err(BootError::Io { path: files.layout.db.clone(), source: std::io::Error::other(what) });
         }
-        if stays_verified {
-            store.mark_verified()?;
-        }
         let store = Arc::new(store);
         self.applier.install(store.clone(), &recovered)?;
         self.digests = Digests::new(&self.applier);
         self.settle_primary(now_ms);
         Ok(store)
-    }
-
-    /// Whether the last [`install`](Self::install) has kept own rows that differ from the leader's. That begins a dispute.
-    #[must_use]
-    pub fn has_kept_rows(&self) -> bool {
-        self.has_kept_rows
     }
 
     /// Takes the members of a [damaged snapshot](crate::snapshot::is_damaged), and leaves the database as it is. The driver must

@@ -302,9 +302,7 @@ impl Journal {
         }
         self.last_finding = Some(event.clone());
         self.contents.events.pop_if(|last| {
-            last.part == event.part
-                && last.remedy == Some(Remedy::None)
-                && (!last.is_outvote || is_outvote)
+            last.part == event.part && last.remedy == Some(Remedy::None) && (!last.is_outvote || is_outvote)
         });
         self.record(event)
     }

@@ -207,7 +207,7 @@ async fn with_wrong_majority(members: Vec<Member>, text: &str) -> Vec<Member> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_of_a_wrong_majority_does_not_outvote_checked_rows() {
+async fn a_snapshot_of_a_wrong_majority_does_not_destroy_checked_rows() {
     let dir = tempfile::tempdir().unwrap();
     let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
     let mut members = with_wrong_majority(three_with(dir.path(), &flags), BALANCE).await;
@@ -215,8 +215,15 @@ async fn a_snapshot_of_a_wrong_majority_does_not_outvote_checked_rows() {
         put(&members[1], &format!("k{n}"), "v").await;
     }
     members[0].start();
-    members[0].until_said("this one keeps and serves its own").await;
-    has_balance(&members[0]).await;
+    has_kept_balance(&members[0]).await;
+    eventually("the advice", async || ctl(&members[1], "doctor").1.contains("db.disputed").then_some(()))
+        .await;
+}
+
+async fn has_kept_balance(member: &Member) {
+    let path = file(member, "member/snap/db.disputed");
+    let kept = eventually("the former database", async || std::fs::read(&path).ok()).await;
+    assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -235,7 +242,7 @@ async fn a_repair_does_not_replace_checked_data_by_that_of_a_wrong_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums() {
+async fn a_lagging_member_keeps_its_former_databases_while_members_differ() {
     let dir = tempfile::tempdir().unwrap();
     let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
     let mut members = with_balance(three_with(dir.path(), &flags)).await;
@@ -253,8 +260,7 @@ async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums
         put(&members[1], &format!("k{n}"), "v").await;
     }
     members[0].start();
-    has_balance(&members[0]).await;
-    members[0].until_said("do not match this member's checksums").await;
+    has_kept_balance(&members[0]).await;
     members[0].until_said("the members have different data").await;
 
     // The member knows of the dispute when it needs the next database.
@@ -265,12 +271,13 @@ async fn a_lagging_member_keeps_its_checked_rows_in_a_database_without_checksums
         put(&members[1], &format!("k{n}"), "w").await;
     }
     members[0].start();
-    let kept = eventually("the former database", async || {
-        std::fs::read(file(&members[0], "member/snap/db.disputed")).ok()
+    let kept = eventually("the second former database", async || {
+        let mut files = std::fs::read_dir(file(&members[0], "member/snap")).unwrap().map(Result::unwrap);
+        files.find(|it| it.file_name().to_string_lossy().starts_with("db.disputed."))
     })
     .await;
-    assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));
-    let kept = std::fs::File::open(file(&members[0], "member/snap/db.disputed")).unwrap();
+    has_kept_balance(&members[0]).await;
+    let kept = std::fs::File::open(kept.path()).unwrap();
     eventually("the end of its lock", async || kept.try_lock().ok()).await;
 }
 

@@ -411,9 +411,6 @@ impl Node {
         }
         let installed = self.machine.install(now_ms, &self.files, index, self.supervisor.is_disputed());
         self.survive(installed, Damage::Stalled, "installing a database")?;
-        if self.machine.has_kept_rows() {
-            self.supervisor.handle_disputed_copy();
-        }
         self.installed += 1;
         if !mutant::active(Mutant::WatchNotRestored) {
             self.hub.restore(self.applier().store().revision());
