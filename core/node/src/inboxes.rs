@@ -64,8 +64,6 @@ pub(crate) enum ToRaft {
     LeaderEnded { leader: u64, term: u64 },
     /// The transfer of a database snapshot to this member has ended.
     SnapshotSent { member_id: u64, delivered: bool },
-    /// Keep the entries that this damaged member lacks for some time.
-    Repairing(u64, std::time::Duration),
     /// Truncate the log at the applied index, and notify the sender when that is done.
     Truncate(oneshot::Sender<()>),
     /// Shorten the current election timeout by this number of ticks, if no leader is known.

@@ -14,7 +14,7 @@
 //! | `boot/`, `force`, `older` | start, `--force-new-cluster`, directories of etcd 3.4 and 3.5 |
 //! | [`supervisor`] | all decisions that no client causes, with their timers; the condition of the member |
 //! | `disk_clock` | the measurement of a disk, and the thresholds for a slow or hung one |
-//! | `repair/` | journal of damage, repairs at the start |
+//! | `repair/` | journal of damage, the copy of a peer's database, repairs at the start |
 //! | `space/` | full disks and their alarm, retention of history, steps of `--auto-free-space` |
 //! | `membership/`, `version` | members and their replacement, cluster version, storage version |
 //! | `membership/auto/` | `--auto-join` and `--leader-priority`; its module documentation has the protocol |
@@ -43,8 +43,8 @@
 //! - An entry at or below the applied index has no effect.
 //! - After an entry that it cannot apply exactly, a member applies no further one. Only a single member refuses an entry that needs a damaged
 //!   row; its journal keeps that entry from taking effect later.
-//! - A running member only records damage, and stops when the others can serve without it. Each repair of the database
-//!   or the log happens at a start, and a crash repeats it.
+//! - A running member records damage and fetches a database. It stops when the others can serve without it. Only a start
+//!   replaces its database or its log, and a crash repeats that.
 
 pub mod apply;
 pub mod boot;

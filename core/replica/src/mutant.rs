@@ -5,8 +5,8 @@ stanchion_mutants::mutants! {
     RevokedLeaseStays,
     /// A start does not compare the log with its recorded durable end.
     LogEndNotChecked,
-    /// A damaged member fetches a database although the others are no majority.
-    RepairWithoutMajority,
+    /// A damaged member leaves after its download, and does not ask again whether the others can serve without it.
+    LeavesOnOldEvidence,
     /// A damaged member leaves if the other voters are a majority, whether or not they run.
     LeavesWithoutSpareVoter,
     /// A damaged member with `--force-new-cluster` waits for the database of a peer.

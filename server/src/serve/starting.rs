@@ -151,8 +151,7 @@ impl<'a> Parts<'a> {
     async fn open(&self, settings: RuntimeConfig) -> Step<Runtime> {
         match Runtime::start(settings, &self.metrics).await {
             Ok(runtime) => Ok(runtime),
-            Err(StartError::Removed) => Err(self.after_removal()),
-            Err(StartError::Repair(cause @ (RepairError::NeedsNewId { .. } | RepairError::NoDonor))) => {
+            Err(StartError::Repair(cause @ RepairError::NeedsNewId { .. })) => {
                 let allowed =
                     repair::await_new_id(&cause, self.config, self.auto_join.as_ref(), &self.asker).await;
                 Err(allowed.map_or_else(failed, |()| Ok(Ending::Rejoin)))

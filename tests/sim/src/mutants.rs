@@ -67,7 +67,7 @@ const OUT_OF_REACH: [(&str, &str); 14] = [
 /// these mutants, so each of these checks is known to work.
 const RULES: [(&str, &str, &str); 6] = [
     ("No automatic step costs the quorum", "replica::LeavesWithoutSpareVoter", "loses its quorum"),
-    ("A vote never destroys data", "replica::OutvotedIsReplaced", "gives up the only right database"),
+    ("A vote never destroys data", "replica::OutvotedIsReplaced", "gives up its database after a vote"),
     ("A vote never overrules checksums", "replica::VoteOverrulesChecksums", "although its data is right"),
     ("Members compare their whole state", "replica::OnlyKeysCompared", "the majority has other data"),
     ("A member shows what it knows", "replica::DivergenceIgnored", "the majority has other data"),

@@ -112,13 +112,13 @@ pub struct Scenario {
     /// themselves. Defaults to none in replay files without this field.
     #[serde(default)]
     pub damage_us: Option<u64>,
-    /// Whether the only damage is a wrong value that no checksum reveals. Defaults to false in replay files without this field.
+    /// Whether members get a wrong value that no checksum reveals. Defaults to false in replay files without this field.
     #[serde(default)]
     pub wrong_value: bool,
     /// Whether, with `wrong_value`, the members start from snapshots, and one from another than the rest.
     #[serde(default)]
     pub restored: bool,
-    /// Whether damage also hits a cluster that has a damaged member or a lost voter already.
+    /// Whether damage also hits a cluster that has a damaged member, a lost voter or wrong data already.
     #[serde(default)]
     pub overlaps: bool,
     /// Enabled kinds of faults.
@@ -366,19 +366,22 @@ impl Scenario {
         if adds_auto_join { self.with_auto_join() } else { self }.with_damaged_files()
     }
 
-    /// Gives members data that is wrong, although no checksum reveals it. Some behave like etcd. Nothing else fails.
+    /// Gives members data that is wrong, although no checksum reveals it. Some behave like etcd. With
+    /// [`overlaps`](Self::overlaps), a database also gets damage. Nothing else fails.
     #[must_use]
     pub fn with_wrong_data(self) -> Scenario {
         let mut random = Random::of(self.seed, "wrong data", 0);
+        let (has_etcd, restored) = (random.chance(0.4), random.chance(0.3));
         Scenario {
             members: 3,
-            faults: random.chance(0.4).then_some(Fault::Etcd).into_iter().collect(),
+            faults: has_etcd.then_some(Fault::Etcd).into_iter().collect(),
             quota_bytes: None,
             // A member can then rebuild its database from its log, and gets no copy of another one.
             snapshot_count: 1_000_000,
             damage_us: Some(300_000),
             wrong_value: true,
-            restored: random.chance(0.3),
+            restored,
+            overlaps: !restored && random.chance(0.6),
             think_us: 20_000,
             ..self
         }

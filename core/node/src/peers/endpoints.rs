@@ -98,10 +98,6 @@ impl Endpoints for Questions {
         serde_json::to_vec(&latencies).ok().map(Bytes::from)
     }
 
-    fn repairing(&self, member_id: u64) {
-        self.peers.keep_entries_for(member_id);
-    }
-
     fn tunnel(&self, query: &str) -> Option<TunnelSink> {
         self.peers.admit_tunnel(query)
     }

@@ -30,7 +30,7 @@ pub use joining::{Joined, check_new, join};
 pub(crate) use layer::Peers;
 pub use layer::PeersConfig;
 pub use other_clusters::report_other_clusters;
-pub(crate) use probe::{probe, search_round, until_missed};
+pub(crate) use probe::probe;
 pub(crate) use questions::{ask_hashes, others};
 pub use stanchion_replica::membership::auto::round_limit;
 pub(crate) use states::ask_states;

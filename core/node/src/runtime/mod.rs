@@ -54,8 +54,8 @@ pub(crate) use requests::report::Reports;
 use requests::{reads, time_slices};
 use start::assembly::{Threads, assemble};
 pub use start::error::StartError;
+pub use start::new_id::await_new_id;
 use start::open::open;
-pub use start::repair::await_new_id;
 use start::{first_election, initial_check, publication};
 
 /// A running member. Dropping it [halts](Self::halt) the member and waits for its threads.
@@ -89,8 +89,8 @@ impl Runtime {
         metrics: &Arc<Metrics>,
     ) -> Result<Runtime, StartError> {
         let config = Arc::new(config);
-        let opened = open(disk, &config, metrics).await?;
-        let booted = &opened.booted;
+        let opened = open(disk, &config, metrics)?;
+        let (booted, recipient) = (&opened.booted, opened.recipient.clone());
         if config.corruption.initial && booted.recovery.is_some() {
             let asker = Asker::with_dialler(config.request_timeout, config.peers.dialler.clone());
             let checked = initial_check::check_before_serving(booted.identity, &booted.applier, &asker).await;
@@ -105,7 +105,7 @@ impl Runtime {
             tokio::spawn(first_election::shorten(Arc::downgrade(&handle), start_term, ticks, tick));
         }
         tokio::spawn(reads::keep_trimming_cache(Arc::downgrade(&handle.shared.store)));
-        let supervisor = supervisor::start(handle.clone(), threads.scrubber.clone());
+        let supervisor = supervisor::start(handle.clone(), threads.scrubber.clone(), recipient);
         Ok(Runtime { supervisor, handle, threads })
     }
 

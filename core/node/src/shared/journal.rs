@@ -6,7 +6,6 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::repair::{Event, Journal, PENDING, Part, Remedy};
-use stanchion_replica::supervisor::{Damage, Finding};
 
 use crate::unix_ms;
 
@@ -42,15 +41,6 @@ impl SharedJournal {
             }
         }
         result
-    }
-
-    /// Records a dispute of which this member has learnt from another one.
-    pub(crate) fn record_dispute(&self) {
-        if let Err(error) =
-            self.change(|journal| journal.record_finding(0, &Finding::new(Damage::Disputed, ""), false))
-        {
-            tracing::warn!(%error, "the dispute could not be recorded");
-        }
     }
 
     /// Records that a damaged file was written again.

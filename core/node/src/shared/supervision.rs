@@ -109,7 +109,10 @@ impl Supervision {
     pub(crate) fn join_dispute(&self) {
         tracing::error!("the members have different data, and this one gets that of the leader");
         self.with(Supervisor::handle_disputed_copy);
-        self.journal.record_dispute();
+        let dispute = Finding::new(Damage::Disputed, "");
+        if let Err(error) = self.journal.change(|journal| journal.record_finding(0, &dispute, false)) {
+            tracing::warn!(%error, "the dispute could not be recorded");
+        }
     }
 
     pub(crate) fn has_damaged_database(&self) -> bool {

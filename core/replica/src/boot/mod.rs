@@ -71,6 +71,9 @@ pub struct Layout {
 }
 
 impl Layout {
+    /// Name of the checked copy of a peer's database.
+    pub(crate) const FETCHED: &str = "db.fetched";
+
     /// Layout of etcd's data directory. `wal_dir` moves the log (`--wal-dir`).
     #[must_use]
     pub fn new(data_dir: &Path, wal_dir: Option<&Path>) -> Layout {
@@ -90,6 +93,12 @@ impl Layout {
             former: data_dir.join("member.former"),
             member,
         }
+    }
+
+    /// Path of the checked copy of a peer's database, which waits for the swap.
+    #[must_use]
+    pub fn fetched(&self) -> PathBuf {
+        self.snap.join(Self::FETCHED)
     }
 
     /// The directory of the databases in [`former`](Self::former).

@@ -136,8 +136,6 @@ pub struct Consensus<R> {
     truncating: usize,
     /// Members that are receiving a snapshot. The log keeps the entries that they need next.
     catching_up: BTreeMap<u64, CatchingUp>,
-    /// A damaged member that fetches a database, and the remaining ticks in which the log keeps its next entries.
-    repairing: Option<(u64, u32)>,
     rejoins: bool,
     rollback: Rollback,
     outputs: Outputs<R>,
@@ -190,7 +188,6 @@ impl<R> Consensus<R> {
             applied_bytes: 0,
             truncating: 0,
             catching_up: BTreeMap::new(),
-            repairing: None,
             rejoins: config.rejoins,
             rollback: Rollback::default(),
             outputs: Outputs::default(),
@@ -226,8 +223,6 @@ impl<R> Consensus<R> {
             let heard = self.node.peer(*member_id).is_some_and(|peer| peer.recent_active);
             laggard.silent = if heard { 0 } else { laggard.silent.saturating_add(1) };
         }
-        self.repairing =
-            self.repairing.and_then(|(member_id, ticks)| Some((member_id, ticks.checked_sub(1)?)));
         if let Some(attempt) = self.reads.tick() {
             self.request_read_index(attempt)?;
         }

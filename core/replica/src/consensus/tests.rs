@@ -369,23 +369,6 @@ fn a_throttled_leader_takes_proposals_once_per_election_timeout() {
     }
 }
 
-#[test]
-fn a_follower_keeps_the_log_for_a_repair_within_its_memory() {
-    for (away, log_bytes, first) in [(3, 100, 2), (3, 5, 61), (9, 100, 96)] {
-        let mut raft = first_of(vec![1, 2, 3]);
-        raft.truncation.log_bytes = log_bytes;
-        let entries = (1..=100).map(|index| Entry { index, term: 1, ..Entry::normal("a") }).collect();
-        let append = Message { from: 2, term: 1, commit: 100, entries, ..Message::new(MessageType::App, 1) };
-        raft.handle_message(append).unwrap();
-        settle(&mut raft);
-        raft.keep_entries_for(away, 10);
-        let mut snapshot = stanchion_raft::Snapshot::default();
-        snapshot.metadata.index = 100;
-        raft.handle_truncated(&super::Truncation { keep_from: 96, snapshot, has_file: true }).unwrap();
-        assert_eq!(raft.first_index().unwrap(), first);
-    }
-}
-
 /// Member 1 as the leader of two voters, after it has applied its first entry.
 fn leader_of_two() -> Consensus<u32> {
     let mut raft = first_of(vec![1, 2]);

@@ -93,12 +93,6 @@ impl<R> Consensus<R> {
         }
     }
 
-    /// Keeps the entries that a damaged member lacks for some ticks, while it fetches a database and starts. Otherwise it
-    /// would need a second database afterwards.
-    pub fn keep_entries_for(&mut self, member_id: u64, ticks: u32) {
-        self.repairing = Some((member_id, ticks));
-    }
-
     /// Whether a truncation is requested and not done.
     #[must_use]
     pub fn is_truncating(&self) -> bool {
@@ -166,22 +160,13 @@ impl<R> Consensus<R> {
         Ok(())
     }
 
-    /// Lowest index that the log retains for [`keep_entries_for`](Self::keep_entries_for).
-    fn needed_for_repair(&mut self) -> Option<u64> {
-        let peer = self.node.peer(self.repairing?.0)?;
-        // A follower does not know the end of that log.
-        let next = if self.node.is_leader() { peer.match_index + 1 } else { 0 };
-        let by_size = TruncationPolicy { catch_up_entries: u64::MAX, ..self.truncation.for_laggards() };
-        Some(next.max(self.kept_by(by_size, self.snapshot_index)))
-    }
-
     /// Lowest index that the log must retain for members that are receiving a snapshot. Truncating past it
     /// would force another snapshot. A member no longer counts if the usual limits cover it, if it was silent for
     /// [`SILENCE_MAX`], or if its lag has doubled since it has the snapshot.
     fn needed_from(&mut self) -> u64 {
         let (index, patience) = (self.snapshot_index, SILENCE_MAX.saturating_mul(self.election_ticks));
         let usual = self.kept_by(self.truncation, index);
-        let mut needed = self.needed_for_repair().unwrap_or(u64::MAX);
+        let mut needed = u64::MAX;
         let node = &self.node;
         self.catching_up.retain(|member_id, laggard| {
             let Some(peer) = node.peer(*member_id) else { return false };

@@ -1,190 +1,167 @@
-//! Replacement of a damaged database by that of a peer.
+//! Replacement of a damaged database by that of a peer: the running member receives and checks a copy, and its next start swaps
+//! the files.
 //!
-//! The log takes the database like a leader's snapshot: it keeps its later entries if it contains the database's last one, and
-//! otherwise continues from there. The repair stays pending until its end, so a crash repeats it.
+//! The log takes the copy like a leader's snapshot: it keeps its later entries if it contains the copy's last one, and
+//! otherwise continues from there. The repair stays pending until the end of the swap, so a crash repeats that.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use stanchion_mvcc::Store;
-use stanchion_raft::{ConfState, Snapshot};
-use stanchion_snap::{Receiver, Snapshotter};
-use stanchion_wal::{Entry, SnapshotMark, Wal, newest_snapshot};
+use stanchion_mvcc::{Recovered, Store};
+use stanchion_snap::{DIR_MODE, Receiver, Snapshotter};
 
-use super::{
-    Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, difference, peers_can_repair, read_log_end,
-    set_database_aside,
-};
+use super::voter::Log;
+use super::{Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, difference, set_database_aside};
 use crate::apply::stored_cluster;
-use crate::boot::{BootError, Identity, identity, install_database, record_snapshot};
-use crate::membership::{Cluster, Member};
-use crate::older;
-use crate::snapshot::{UNLISTED, keep_disputed, of_image};
-use crate::supervisor::{Damage, Finding};
+use crate::boot::{BootError, Booted, Layout, record_snapshot};
+use crate::snapshot::{keep_disputed, of_image};
+use crate::space::disk::FULL_BELOW;
+use crate::supervisor::Outcome;
 
-/// Free bytes that a fetch needs next to the database, for the snapshot file and the journal.
-const MARGIN: u64 = 1_000_000;
+/// The index under which a copy is received. No snapshot has it, and no truncation of the log removes its file.
+const UNCHECKED: u64 = u64::MAX;
 
-/// Checks that a disk with `free` bytes can take a peer's database of `size` bytes next to the own one.
+/// Checks that a disk with `free` bytes does not count as full with a peer's database of `size` bytes next to the own one.
 ///
 /// # Errors
 /// [`RepairError::NoSpace`].
 pub fn check_space(size: u64, free: u64) -> Result<(), RepairError> {
-    let needed = size.saturating_add(MARGIN);
+    let needed = size.saturating_add(FULL_BELOW);
     if free < needed { Err(RepairError::NoSpace { needed }) } else { Ok(()) }
 }
 
-/// A member with a sound log and a damaged database. It holds the lock of the log.
+/// The files of a running member, for [`Job::Fetch`](crate::supervisor::Job::Fetch).
 #[derive(Debug)]
 pub struct Recipient {
     start: Start,
-    identity: Identity,
-    wal: Wal,
-    snapshots: Snapshotter,
-    /// Index of the newest snapshot record.
-    base: u64,
-    /// The committed entries after it.
-    entries: Vec<Entry>,
-    /// The members according to the log; empty if it does not name them.
-    cluster: Cluster,
-    peer_urls: Vec<String>,
-    /// Whether the damaged database becomes `db.broken`.
-    keep: bool,
+    snapshots: Arc<Snapshotter>,
+    member_id: u64,
 }
 
 impl Recipient {
-    pub(super) fn open(start: &Start, journal: &Journal) -> Result<Recipient, BootError> {
-        let Start { disk, layout, .. } = start;
-        let mark = newest_snapshot(disk, &layout.wal)?;
-        let mut log = Wal::open_at(disk.clone(), &layout.wal, mark.id(), start.wal_options)?;
-        if let Some(end) = read_log_end(&**disk, layout) {
-            log = log.reaching(end);
-        }
-        let (wal, recovery, mut entries) = log.read_all()?;
-        let identity = identity(&layout.wal, &recovery.metadata)?;
-        let (snapshots, _) = Snapshotter::open(disk.clone(), &layout.snap)?;
-        let cluster = members_of_log(&snapshots, &mark, &entries);
-        let others = cluster.members().filter(|member| member.id != identity.member_id);
-        let peer_urls = others.flat_map(|member| &member.peer_urls).chain(journal.peers()).cloned().collect();
-        entries.retain(|entry| entry.index <= recovery.hard_state.commit);
-        Ok(Recipient {
-            start: start.clone(),
-            identity,
-            wal,
-            snapshots,
-            base: mark.index,
-            entries,
-            cluster,
-            peer_urls,
-            keep: true,
-        })
-    }
-
-    /// Whether the cluster can repair this member. A new member may not know its cluster yet.
-    pub(super) fn has_peers(&self) -> bool {
-        let own = self.identity.member_id;
-        self.cluster.member(own).is_none() || peers_can_repair(&self.cluster, own)
-    }
-
-    /// Ids of the member and its cluster.
+    /// Creates the recipient of the member that `start` has opened.
     #[must_use]
-    pub fn identity(&self) -> Identity {
-        self.identity
+    pub fn new(start: Start, booted: &Booted) -> Recipient {
+        Recipient { start, snapshots: booted.snapshots.clone(), member_id: booted.identity.member_id }
     }
 
-    /// URLs at which other members have been. They know the current members.
+    /// The outcome of the job if `--max-repairs-per-day` forbids the pending repair. `seconds` is the time since 1970.
     #[must_use]
-    pub fn peer_urls(&self) -> &[String] {
-        &self.peer_urls
+    pub fn refusal(&self, journal: &Journal, seconds: u64) -> Option<Outcome> {
+        let what = journal.pending().map_or("", |event| &event.what);
+        self.start.allow(journal, what, seconds).err().map(|error| Outcome::Forbidden(error.to_string()))
     }
 
-    /// Begins to receive a database of `size` bytes. The damaged one stays until the new one is checked, because the donor
-    /// may be damaged too.
+    /// Begins to receive a database. The damaged one stays, because the donor may be damaged too.
     ///
     /// # Errors
-    /// [`RepairError::NoSpace`], and those of the file system.
-    pub fn receive(&mut self, size: u64, now: Now) -> Result<Receiver, RepairError> {
-        check_space(size, now.free)?;
-        self.keep = now.free >= size.saturating_mul(2).saturating_add(SPACE_LEFT);
-        Ok(self.snapshots.receive_database(UNLISTED).map_err(BootError::from)?)
+    /// Those of the file system.
+    pub fn receive(&self) -> Result<Receiver, BootError> {
+        let Start { disk, layout, .. } = &self.start;
+        // The damage may be the deletion of this directory.
+        disk.create_dir_all(&layout.snap, DIR_MODE).map_err(failed(&layout.snap))?;
+        Ok(self.snapshots.receive_database(UNCHECKED)?)
     }
 
-    /// Checks and installs the database that the receiver has finished, and ends the repair.
-    ///
-    /// # Errors
-    /// After [`RepairError::Unfit`], receive another database. After [`RepairError::Disputed`], [resume](Start::resume).
-    /// If that fails, the next attempt keeps the own file as `db.disputed`.
-    pub fn install(&mut self, journal: &mut Journal) -> Result<(), RepairError> {
-        let path = self.snapshots.database(UNLISTED).map_err(BootError::from)?;
-        // The next attempt needs the space. It replaces a file that remains.
-        let (snapshot, is_doubtful) =
-            self.check(&path, journal).inspect_err(|_| drop(self.start.disk.remove_file(&path)))?;
-        if is_doubtful {
-            let db = &self.start.layout.db;
-            keep_disputed(&*self.start.disk, db, snapshot.metadata.index)
-                .map_err(|source| BootError::Io { path: db.clone(), source })?;
-        }
-        set_database_aside(&*self.start.disk, &self.start.layout, self.keep)?;
-        #[cfg(feature = "mutants")]
-        let snapshot = match crate::mutant::active(crate::mutant::Mutant::FetchedWithoutRecord) {
-            true => Snapshot::default(),
-            false => snapshot,
+    /// Ends a download of `size` bytes, and compares it with its checksums and with the member's `own` store. Only a copy that
+    /// passes stays on the disk. Returns the outcome of the job.
+    #[must_use]
+    pub fn check(&self, receiver: Receiver, size: u64, own: &Store) -> Outcome {
+        let outcome = match self.find_difference(receiver, size, own) {
+            Ok(Some(part)) => Outcome::Differs(part),
+            Ok(None) => self.snapshots.install_database(UNCHECKED, Layout::FETCHED).into(),
+            Err(error) => Outcome::Failed(error.to_string()),
         };
-        if snapshot.metadata.index > self.base {
-            record_snapshot(&mut self.wal, &self.snapshots, &snapshot)?;
+        if !matches!(outcome, Outcome::Done) {
+            self.start.discard_copy(&self.snapshots);
         }
-        install_database(&self.snapshots, &self.start.layout, UNLISTED).map_err(BootError::from)?;
-        Ok(journal.close(Part::Database, Remedy::Fetched)?)
+        outcome
     }
 
-    /// Compares the whole database with its checksums if it has any, and with the own rows. Returns its description,
-    /// and whether the own one may have the last right values.
-    fn check(&self, path: &Path, journal: &mut Journal) -> Result<(Snapshot, bool), RepairError> {
-        let unfit = |error: stanchion_mvcc::Error| RepairError::Unfit(error.to_string());
-        let (store, recovered) =
-            Store::open_with(self.start.disk.clone(), path, &self.start.read_only()).map_err(unfit)?;
-        let cluster = stored_cluster(&store.read()).map_err(unfit)?;
-        let snapshot = of_image(&store.read()).map_err(unfit)?;
-        let own = self.identity.member_id;
-        if cluster.member(own).is_none() && !cluster.is_removed(own) {
-            return Err(RepairError::Unfit("it does not know this member".to_owned()));
+    /// Removes the copy. Returns the outcome of [`Job::DiscardCopy`](crate::supervisor::Job::DiscardCopy).
+    #[must_use]
+    pub fn discard(&self) -> Outcome {
+        self.start.discard_copy(&self.snapshots);
+        Outcome::Done
+    }
+
+    fn find_difference(
+        &self,
+        receiver: Receiver,
+        size: u64,
+        own: &Store,
+    ) -> Result<Option<String>, RepairError> {
+        let Start { disk, layout, .. } = &self.start;
+        let (copy, recovered) = self.start.open_checked(&receiver.finish(size).map_err(BootError::from)?)?;
+        if stored_cluster(&copy.read()).map_err(unfit)?.member(self.member_id).is_none() {
+            return Err(unfit("it does not know this member"));
         }
-        if snapshot.metadata.index < self.base {
-            return Err(RepairError::Unfit("it is older than the log".to_owned()));
+        let in_rows = |own: &Store| difference::in_rows(disk, own, &copy);
+        let in_all = |own: &Store| difference::in_records(own, &copy, &recovered).or_else(|| in_rows(own));
+        if own.path() == layout.db {
+            // A member without keys replaces its database also during a dispute.
+            return Ok((own.revision() > 1).then(|| in_all(own)).flatten());
         }
-        if journal.has_differed() {
-            return Ok((snapshot, true));
-        }
-        // No majority has confirmed a database without checksums.
-        let is_unconfirmed = !store.is_verified();
-        let Some(difference) = difference::find(&self.start, &self.entries, store, &recovered) else {
-            return Ok((snapshot, is_unconfirmed));
+        // The member cannot serve from its file, so a difference only keeps that. A sound one is too old for the log.
+        let part = match self.start.open_checked(&layout.db) {
+            Ok((own, _)) => in_all(&own),
+            Err(_) => Store::open_rows(disk.clone(), &layout.db).ok().and_then(|(own, _)| in_rows(&own)),
         };
-        if difference.can_resume {
-            journal.record_finding(0, &Finding::new(Damage::Disputed, &difference.part), false)?;
-            return Err(RepairError::Disputed(difference.part));
+        if let Some(part) = part {
+            tracing::warn!(part, "the donor's database differs from the sound data of this member");
+            keep_disputed(&**disk, &layout.db, copy.applied().index).map_err(failed(&layout.db))?;
         }
-        tracing::warn!(
-            part = difference.part,
-            "the donor's database differs from the sound rows of this member"
-        );
-        Ok((snapshot, true))
+        Ok(None)
     }
 }
 
-/// The members at the end of the log, because its commit index may be behind. If the snapshot file is lost, those of its record
-/// have no URLs.
-fn members_of_log(snapshots: &Snapshotter, mark: &SnapshotMark, entries: &[Entry]) -> Cluster {
-    let in_file = older::members_at(snapshots, mark)
-        .ok()
-        .flatten()
-        .filter(|cluster| cluster.members().next().is_some());
-    let mut cluster = in_file.unwrap_or_else(|| {
-        let ids = mark.conf_state.clone().and_then(|bytes| ConfState::decode(bytes).ok()).unwrap_or_default();
-        let member =
-            |id: &u64| Member { id: *id, is_learner: ids.learners.contains(id), ..Member::default() };
-        Cluster::new(ids.voters.iter().chain(&ids.learners).map(member), [])
-    });
-    // An unreadable entry stops the member later. The members before it are a sufficient hint.
-    let _ = older::follow(&mut cluster, entries, u64::MAX, usize::MAX);
-    cluster
+impl Start {
+    /// Replaces the database by the checked copy, if that exists and the repair is pending.
+    pub(super) fn swap(&self, journal: &mut Journal, now: Now) -> Result<(), BootError> {
+        let (Start { disk, layout, .. }, path) = (self, self.layout.fetched());
+        if journal.pending().is_none() || !disk.exists(&path).map_err(failed(&path))? {
+            return Ok(());
+        }
+        let Log { mut wal, snapshots, mark, .. } = Log::open(self)?;
+        // The copy may have been damaged since its check, and a leader's snapshot may have passed it.
+        let opened =
+            self.open_checked(&path).and_then(|(copy, _)| match of_image(&copy.read()).map_err(unfit)? {
+                snapshot if snapshot.metadata.index < mark.index => Err(unfit("it is older than the log")),
+                snapshot => Ok((snapshot, copy.is_verified(), copy.size())),
+            });
+        let opened =
+            opened.inspect_err(|error| tracing::warn!(%error, "the repair of the database begins again"));
+        let Ok((snapshot, is_verified, size)) = opened else { return Ok(()) };
+        // No majority has confirmed a database without checksums.
+        if journal.has_differed() || !is_verified {
+            keep_disputed(&**disk, &layout.db, snapshot.metadata.index).map_err(failed(&layout.db))?;
+        }
+        set_database_aside(&**disk, layout, now.free >= size.saturating_add(SPACE_LEFT))?;
+        if snapshot.metadata.index > mark.index && !crate::is_mutant!(FetchedWithoutRecord) {
+            record_snapshot(&mut wal, &snapshots, &snapshot)?;
+        }
+        disk.rename(&path, &layout.db).and_then(|()| disk.sync_dir(&layout.snap)).map_err(failed(&path))?;
+        journal.close(Part::Database, Remedy::Fetched)
+    }
+
+    /// Removes the copy, checked or not. The next download replaces a file that remains.
+    pub(super) fn discard_copy(&self, snapshots: &Snapshotter) {
+        let paths = snapshots.database(UNCHECKED).into_iter().chain([self.layout.fetched()]);
+        for path in paths.filter(|path| matches!(self.disk.exists(path), Ok(true))) {
+            let _ = self.disk.remove_file(&path);
+        }
+    }
+
+    /// Opens a database for reading, and compares all of it with its checksums if it has any.
+    fn open_checked(&self, path: &Path) -> Result<(Store, Recovered), RepairError> {
+        Store::open_with(self.disk.clone(), path, &self.read_only()).map_err(unfit)
+    }
+}
+
+fn unfit(reason: impl std::fmt::Display) -> RepairError {
+    RepairError::Unfit(reason.to_string())
+}
+
+fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> BootError {
+    move |source| BootError::Io { path: PathBuf::from(path), source }
 }

@@ -266,9 +266,11 @@ impl Journal {
         &self.contents.peers
     }
 
-    /// Sets the peer URLs of the other members. The next change stores them.
+    /// Sets the peer URLs of the other members, if the caller knows any. The next change stores them.
     pub fn set_peers(&mut self, urls: Vec<String>) {
-        self.contents.peers = urls;
+        if !urls.is_empty() {
+            self.contents.peers = urls;
+        }
     }
 
     /// Adds an event, unless the repair of its part is pending.

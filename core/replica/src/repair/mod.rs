@@ -1,14 +1,15 @@
 //! Repair of a member's damaged files.
 //!
 //! A running member that finds damage records it in the [`Journal`]. Its [supervisor](crate::supervisor) decides when it
-//! stops. Every repair happens at the next start, in
-//! [`Start::open`], before the member takes part in its cluster.
+//! fetches the database of a peer, and when it stops. The files change at the next start, in [`Start::open`], which never waits
+//! for another member.
 //!
-//! | damage | condition | repair |
+//! | damage | condition | step of the start |
 //! |---|---|---|
-//! | database | the other voters are a majority | the database of a peer replaces it; id, term and vote stay |
-//! | database | they are not, and the log has all entries | the log is applied again |
-//! | database | the others need this member's vote | none yet: it refuses the requests that need damaged rows, or [only votes](Start::open_to_vote) |
+//! | database | the [`Recipient`] has checked a copy | the copy replaces it; id, term and vote stay |
+//! | database | it opens | none: the member refuses the requests that need damaged rows |
+//! | database | the other voters are no majority, and the log has all entries | the log is applied again |
+//! | database | otherwise | none: the member only votes |
 //! | log | it has lost only entries that the database has | the log drops them |
 //! | log | otherwise | the member may have voted or acknowledged, so it needs a new id |
 //!
@@ -20,9 +21,9 @@ mod fetch;
 mod journal;
 mod log_end;
 mod rebuild;
-mod untouched;
 mod voter;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ use crate::boot::{BootError, Booted, Bootstrap, Layout, boot, boot_alone};
 use crate::membership::Cluster;
 use crate::snapshot::{keep_disputed, of_image};
 use crate::supervisor::{Damage, Finding};
+use voter::Log;
 
 /// Free space in bytes that damaged files leave, if they are kept.
 const SPACE_LEFT: u64 = 4 * SEGMENT_SIZE;
@@ -83,9 +85,6 @@ pub enum RepairError {
         /// The damage.
         what: String,
     },
-    /// The database is damaged, and the peers run etcd or an older release.
-    #[error("the database is damaged, and no other member can send its own, so this one needs a new id")]
-    NoDonor,
     /// The database cannot be opened, and neither the peers nor the log can replace it.
     #[error(
         "{what}; no majority of other members can replace the database: stop this one, and run `stanchion util recover --data-dir {}`",
@@ -117,9 +116,6 @@ pub enum RepairError {
     /// A received database does not fit. Another attempt may succeed.
     #[error("the new database is refused: {0}")]
     Unfit(String),
-    /// A received database contradicts own data with valid checksums. The journal has the dispute.
-    #[error("the database of the donor differs from this one in {0}")]
-    Disputed(String),
 }
 
 /// The arguments of [`boot`], and the limits of repairs.
@@ -154,11 +150,11 @@ pub struct Now {
 
 /// Result of [`Start::open`].
 #[derive(Debug)]
-pub enum Opened {
-    /// The member can run.
-    Sound(Box<Booted>),
-    /// The member needs the database of a peer. Open it again after [`Recipient::install`].
-    Damaged(Box<Recipient>),
+pub struct Opened {
+    /// The member.
+    pub booted: Booted,
+    /// Set if an empty store stands in for a database that does not open. The driver must report it before anything runs.
+    pub stall: Option<Finding>,
 }
 
 impl Start {
@@ -175,7 +171,7 @@ impl Start {
             }
             let booted = self.boot()?;
             journal.begin_member()?;
-            return Ok(Opened::Sound(Box::new(booted)));
+            return Ok(Opened { booted, stall: None });
         }
         if journal.pending().is_some() && is_restored(&self.disk, &self.layout, &self.read_only()) {
             // The damage concerns files that an operator has replaced.
@@ -185,46 +181,30 @@ impl Start {
             // An earlier start may have refused the same log as too short.
             journal.withdraw_log_damage()?;
         }
-        let lacks_database = !self.disk.metadata(&self.layout.db).is_ok_and(|file| file.len > 0);
-        // Each part is repaired at most once, so the loop ends.
+        let opened = self.open_repaired(journal, now)?;
+        self.discard_copy(&opened.booted.snapshots);
+        Ok(opened)
+    }
+
+    /// The peer URLs at which other members have been, according to the files and the settings.
+    #[must_use]
+    pub fn known_urls(&self, booted: &Booted, journal: &Journal) -> BTreeSet<String> {
+        let mut urls: BTreeSet<String> = journal.peers().iter().cloned().collect();
+        let members = booted.committed_members();
+        let others = members.members().filter(|member| member.id != booted.identity.member_id);
+        urls.extend(others.flat_map(|member| member.peer_urls.clone()));
+        if let Bootstrap::New(cluster) = &self.bootstrap {
+            let others = cluster.members.iter().filter(|(name, _)| *name != cluster.name);
+            urls.extend(others.flat_map(|(_, urls)| urls.clone()));
+        }
+        urls
+    }
+
+    /// Repeats the start after each repair. Each part gets at most one, so the loop ends.
+    fn open_repaired(&self, journal: &mut Journal, now: Now) -> Result<Opened, RepairError> {
         let mut repaired = Vec::new();
         loop {
-            let Some(Event { part, what, .. }) = journal.pending().cloned() else {
-                match self.boot() {
-                    Ok(mut booted) => {
-                        let last = booted.recovery.as_ref().map_or(0, |recovery| recovery.last_index);
-                        if last < journal.last_refused() {
-                            // A restored member has replaced the former one.
-                            journal.forget_refused()?;
-                        }
-                        if booted.rebuilt_after == Some(0) {
-                            journal.end_outvote()?;
-                            if lacks_database && !repaired.contains(&Part::Database) {
-                                let what = format!("{} was missing or empty", self.layout.db.display());
-                                let event = Event::new(now.seconds, Part::Database, what);
-                                journal.record(Event { remedy: Some(Remedy::Replayed), ..event })?;
-                            }
-                        }
-                        journal.blank_refused(&mut booted.start.entries);
-                        return Ok(Opened::Sound(Box::new(booted)));
-                    }
-                    Err(error) => self.record(journal, error, now)?,
-                }
-                continue;
-            };
-            if repaired.contains(&part) {
-                if part == Part::Database
-                    && journal.events().iter().rev().find_map(|it| it.remedy) == Some(Remedy::None)
-                {
-                    // The database has opened once despite its damage, so nothing has replaced it.
-                    return Err(RepairError::Alone { what, data_dir: self.layout.data_dir.clone() });
-                }
-                return Err(RepairError::BadDisk {
-                    what,
-                    repairs: journal.repairs_within_a_day(now.seconds),
-                });
-            }
-            if part == Part::Log {
+            if let Some(Event { part: Part::Log, what, .. }) = journal.pending().cloned() {
                 self.salvage_log(journal, what, now).map_err(|error| match error {
                     RepairError::NeedsNewId { what } if self.is_forced => {
                         RepairError::LogLost { what, db: self.layout.db.clone() }
@@ -232,34 +212,66 @@ impl Start {
                     error => error,
                 })?;
                 journal.close(Part::Log, Remedy::DroppedEntries)?;
-            } else {
-                match self.repair_database(journal, what, now) {
-                    Ok(None) => {}
-                    Ok(Some(recipient)) => return Ok(Opened::Damaged(Box::new(recipient))),
-                    Err(RepairError::Boot(error)) if error.damaged_part() == Some(Part::Log) => {
-                        self.record(journal, error, now)?;
-                        continue;
-                    }
-                    Err(error) => return Err(error),
-                }
+                repaired.push(Part::Log);
             }
-            repaired.push(part);
+            let has_database = self.disk.metadata(&self.layout.db).is_ok_and(|file| file.len > 0);
+            let error = match self.swap(journal, now).and_then(|()| self.boot()) {
+                Ok(booted) => {
+                    return Ok(self.finish(
+                        booted,
+                        journal,
+                        has_database || repaired.contains(&Part::Database),
+                        now,
+                    )?);
+                }
+                Err(error) => error,
+            };
+            let (part, what) = self.record(journal, error, now)?;
+            if repaired.contains(&part) {
+                return Err(RepairError::BadDisk {
+                    what,
+                    repairs: journal.repairs_within_a_day(now.seconds),
+                });
+            } else if part == Part::Log {
+                continue;
+            }
+            match self.do_without_database(journal, what, now) {
+                Ok(Some(opened)) => return Ok(opened),
+                Ok(None) => repaired.push(Part::Database),
+                Err(RepairError::Boot(error))
+                    if error.damaged_part() == Some(Part::Log) && !repaired.contains(&Part::Log) =>
+                {
+                    self.record(journal, error, now)?;
+                }
+                Err(error) => return Err(error),
+            }
         }
     }
 
-    /// Gives up the pending repair of the database if that still opens. After the next [`open`](Self::open), the member refuses
-    /// only the requests that need damaged rows. Drop the [`Recipient`] first. Returns false if there is no database.
-    ///
-    /// # Errors
-    /// Those of [`boot`] and of the journal.
-    pub fn resume(&self, journal: &mut Journal) -> Result<bool, BootError> {
-        let db = &self.layout.db;
-        let exists = self.disk.exists(db).map_err(|source| BootError::Io { path: db.clone(), source })?;
-        if exists {
-            drop(self.boot()?);
-            journal.close(Part::Database, Remedy::None)?;
+    /// Updates the journal of a member whose database has opened. `is_known` is false if no file was there, and no repair has removed it.
+    fn finish(
+        &self,
+        mut booted: Booted,
+        journal: &mut Journal,
+        is_known: bool,
+        now: Now,
+    ) -> Result<Opened, BootError> {
+        if booted.recovery.as_ref().map_or(0, |recovery| recovery.last_index) < journal.last_refused() {
+            // A restored member has replaced the former one.
+            journal.forget_refused()?;
         }
-        Ok(exists)
+        if booted.rebuilt_after == Some(0) {
+            journal.end_outvote()?;
+            if !is_known {
+                let what = format!("{} was missing or empty", self.layout.db.display());
+                journal.record(Event::new(now.seconds, Part::Database, what))?;
+                journal.close(Part::Database, Remedy::Replayed)?;
+            }
+        }
+        // An operator has repaired it, or the damage concerns single rows.
+        journal.close(Part::Database, Remedy::None)?;
+        journal.blank_refused(&mut booted.start.entries);
+        Ok(Opened { booted, stall: None })
     }
 
     /// Settings with which the store is opened for a check.
@@ -281,21 +293,16 @@ impl Start {
         )
     }
 
-    /// Records an error if it is damage. Returns other errors.
-    fn record(&self, journal: &mut Journal, error: BootError, now: Now) -> Result<(), BootError> {
-        match error.damaged_part() {
-            Some(part) => journal.record(Event::new(now.seconds, part, error.finding())),
-            None => Err(error),
-        }
+    /// Records an error if it is damage, and returns the pending finding. Returns other errors.
+    fn record(&self, journal: &mut Journal, error: BootError, now: Now) -> Result<(Part, String), BootError> {
+        let Some(part) = error.damaged_part() else { return Err(error) };
+        journal.record(Event::new(now.seconds, part, error.finding()))?;
+        Ok((part, journal.pending().expect("it has just been recorded").what.clone()))
     }
 
-    /// Checks that another repair is allowed. After [`Opened::Damaged`], a refusal ends the member only when the others can
-    /// serve without it.
-    ///
-    /// # Errors
-    /// [`RepairError::Off`] and [`RepairError::BadDisk`].
-    pub fn allow(&self, journal: &Journal, what: &str, now: Now) -> Result<(), RepairError> {
-        let (what, repairs) = (what.to_owned(), journal.repairs_within_a_day(now.seconds));
+    /// Checks that another repair is allowed.
+    fn allow(&self, journal: &Journal, what: &str, seconds: u64) -> Result<(), RepairError> {
+        let (what, repairs) = (what.to_owned(), journal.repairs_within_a_day(seconds));
         match self.repairs_per_day {
             0 => Err(RepairError::Off { what, journal: self.layout.repairs.clone() }),
             most if repairs >= most => Err(RepairError::BadDisk { what, repairs }),
@@ -315,7 +322,7 @@ impl Start {
         // A cluster of one or two voters would end with this member.
         let is_needed = matches!(&opened, Some(Ok((it, _))) if it.metadata.conf_state.voters.len() < 3);
         if !is_needed || self.repairs_per_day == 0 {
-            self.allow(journal, &what, now)?;
+            self.allow(journal, &what, now.seconds)?;
         }
         let (snapshot, is_own) = match opened {
             Some(Ok(opened)) => opened,
@@ -340,36 +347,31 @@ impl Start {
         Ok(write()?)
     }
 
-    /// Repairs the database, or returns the recipient for that of a peer.
-    fn repair_database(
+    /// Starts a member that only votes, or returns `None` after it has removed the database for a replay of the log.
+    fn do_without_database(
         &self,
         journal: &mut Journal,
         what: String,
         now: Now,
-    ) -> Result<Option<Recipient>, RepairError> {
-        if !self.is_forced || crate::is_mutant!(ForcedWaitsForPeers) {
-            let recipient = Recipient::open(self, journal)?;
-            if recipient.has_peers() {
-                return Ok(Some(recipient));
-            }
+    ) -> Result<Option<Opened>, RepairError> {
+        let has_cluster = !self.is_forced || crate::is_mutant!(ForcedWaitsForPeers);
+        let log = has_cluster.then(|| Log::open(self)).transpose()?;
+        let has_peers = log.as_ref().is_some_and(Log::has_peers);
+        if !has_peers && crate::boot::log_continues(&self.disk, &self.layout, 0)? {
+            self.allow(journal, &what, now.seconds)?;
+            set_database_aside(&*self.disk, &self.layout, now.free >= SPACE_LEFT)?;
+            journal.close(Part::Database, Remedy::Replayed)?;
+            return Ok(None);
         }
-        self.repair_alone(journal, what, now).map(|()| None)
-    }
-
-    /// Treats the damaged database if the peers are no majority.
-    fn repair_alone(&self, journal: &mut Journal, what: String, now: Now) -> Result<(), RepairError> {
-        let what = match self.boot() {
-            // An operator has repaired it, or the damage concerns single rows.
-            Ok(_) => return Ok(journal.close(Part::Database, Remedy::None)?),
-            Err(error) if error.damaged_part() == Some(Part::Database) => what,
-            Err(error) => return Err(error.into()),
+        let alone = RepairError::Alone { what: what.clone(), data_dir: self.layout.data_dir.clone() };
+        let (booted, what) = match log.map(|log| log.into_voter(self)).transpose()? {
+            Some(booted) if has_peers => (booted, what),
+            // The other voter of two needs this one.
+            Some(booted) if booted.start.voters.len() > 1 => (booted, alone.to_string()),
+            _ => return Err(alone),
         };
-        if !crate::boot::log_continues(&self.disk, &self.layout, 0)? {
-            return Err(RepairError::Alone { what, data_dir: self.layout.data_dir.clone() });
-        }
-        self.allow(journal, &what, now)?;
-        set_database_aside(&*self.disk, &self.layout, now.free >= SPACE_LEFT)?;
-        Ok(journal.close(Part::Database, Remedy::Replayed)?)
+        tracing::error!(damage = what, "the member votes without its database, and serves no clients");
+        Ok(Some(Opened { booted, stall: Some(Finding::new(Damage::Stalled, what)) }))
     }
 }
 

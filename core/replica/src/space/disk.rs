@@ -9,7 +9,7 @@ use stanchion_wal::SEGMENT_SIZE;
 /// compactions, even if another program has taken the last free byte.
 pub const RESERVE: u64 = 16_000_000;
 /// Free bytes below which the next segment of the log does not fit.
-const FULL_BELOW: u64 = SEGMENT_SIZE;
+pub(crate) const FULL_BELOW: u64 = SEGMENT_SIZE;
 /// Free bytes at which a full disk has space again. The allocation of the reserve must not fill it.
 pub const USABLE_FROM: u64 = FULL_BELOW + RESERVE + RESERVE / 2;
 /// Free bytes below which the log alone can fill the disk: five kept segments, and the next one.

@@ -216,9 +216,7 @@ impl Comparison {
                 );
                 self.confirmed_scrubs = None;
                 self.has_new_witnesses(cx.local);
-                if !std::mem::replace(&mut cx.state.is_disputed, true) {
-                    cx.state.findings.record_dispute(difference);
-                }
+                cx.state.begin_dispute(difference);
                 self.retry()
             }
             Verdict::Unknown => self.retry(),

@@ -1,5 +1,6 @@
 //! Settings of the supervisor, and its knowledge from before the start.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::membership::auto::Settings;
@@ -42,6 +43,8 @@ pub struct Config {
     pub avoids_sick_members: bool,
     /// Settings of `--auto-join` and `--leader-priority`.
     pub membership: Option<Settings>,
+    /// See [`Start::known_urls`](crate::repair::Start::known_urls).
+    pub known_urls: BTreeSet<String>,
 }
 
 impl Config {
@@ -68,6 +71,7 @@ impl Config {
             max_request_bytes: 0,
             avoids_sick_members: false,
             membership: None,
+            known_urls: BTreeSet::new(),
         }
     }
 }

@@ -1,26 +1,26 @@
 //! Damage of a running member: the search for it, and the decision to leave for a repair.
 //!
-//! A repair takes the member out of its cluster for a while. The member therefore goes on voting until the others can serve
-//! without it. Until then, its journal has no pending repair of damaged rows, so that a restart does not wait for one either.
+//! A repair restarts the member. The member therefore goes on voting until the others can serve without it, and
+//! [fetches](super::fetch) a database before it leaves.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use stanchion_condition::{Condition, Damage, Disk};
 
-use super::donor::{WaitLog, check_donors, choose_donor};
 use super::duty::{Context, Next, Task};
+use super::fetch::{self, Progress};
 use super::leadership::{self, Reason};
 use super::peers::{Absence, PeerReport};
 use super::returns::Returns;
-use super::{Exit, Job, Outcome, Plan, laggards};
+use super::{Exit, Job, Outcome, laggards};
 use crate::is_mutant;
-use crate::repair::{Part, check_space, peers_can_repair};
+use crate::repair::{Part, peers_can_repair};
 
 /// Maximum pause after an incomplete pass of the scrubber.
 const SCRUB_RETRY: Duration = Duration::from_secs(60);
-/// Time for which a member serves its clients after it has given up a repair.
-const REPAIR_RETRY: Duration = Duration::from_secs(3600);
+/// Interval at which a reason to wait is logged again.
+const REMINDER: Duration = Duration::from_secs(30);
 /// The reason why a dispute holds back the repair of a database.
 const MAY_BE_RIGHT: &str = "members had different data before the damage, so this database may be the last right one; if the \
                             others have the right data, stop this member, and run `stanchion util recover --set-aside database`";
@@ -37,14 +37,12 @@ pub struct Finding {
     pub what: String,
     /// The whole log is gone, or a volume hides the data. The next start then depends on the peers, and may need a new id.
     pub needs_new_id: bool,
-    /// The member has [given up](super::DonorSearch::gives_up) a repair of this damage.
-    pub is_postponed: bool,
 }
 
 impl Finding {
     /// Creates a finding.
     pub fn new(damage: Damage, what: impl ToString) -> Finding {
-        Finding { damage, what: what.to_string(), needs_new_id: false, is_postponed: false }
+        Finding { damage, what: what.to_string(), needs_new_id: false }
     }
 
     /// The part of the data directory that needs a repair.
@@ -60,7 +58,7 @@ pub(super) struct Findings {
     log: Option<Finding>,
     database: Option<Finding>,
     /// The findings that the journal lacks.
-    unrecorded: VecDeque<Finding>,
+    pub(super) unrecorded: VecDeque<Finding>,
 }
 
 impl Findings {
@@ -71,22 +69,11 @@ impl Findings {
             .as_ref()
             .is_none_or(|known| (known.damage, known.needs_new_id) < (finding.damage, finding.needs_new_id));
         if is_new {
-            // A member that stalls after each start would otherwise leave without a pause.
-            let is_postponed = finding.is_postponed || known.as_ref().is_some_and(|it| it.is_postponed);
-            *known = Some(Finding { is_postponed, ..finding.clone() });
-            self.unrecorded.push_back(finding);
+            *known = Some(finding.clone());
+            // The journal of a covered member would be that of the volume.
+            self.unrecorded.extend((finding.damage != Damage::Covered).then_some(finding));
         }
         is_new
-    }
-
-    /// Adds a dispute to the journal. This member may be sound.
-    pub(super) fn record_dispute(&mut self, difference: String) {
-        self.unrecorded.push_back(Finding::new(Damage::Disputed, difference));
-    }
-
-    /// Keeps the last new finding out of the journal.
-    pub(super) fn skip_last_record(&mut self) {
-        self.unrecorded.pop_back();
     }
 
     pub(super) fn worst(&self) -> Option<Damage> {
@@ -104,7 +91,7 @@ impl Findings {
 
 /// The damage of the database, unless the next start would end the member, or members differ. Only an operator can then tell
 /// which data to give up.
-fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
+pub(super) fn database_to_repair<'a>(cx: &'a Context<'_>) -> Option<&'a Finding> {
     let Findings { log, database, .. } = &cx.state.findings;
     let can_start = log.is_none() || log_to_repair(cx).is_some();
     database.as_ref().filter(|_| can_start && (!may_be_right(cx) || is_mutant!(OutvotedIsReplaced)))
@@ -136,7 +123,7 @@ fn may_be_right(cx: &Context<'_>) -> bool {
     cx.state.is_disputed && !is_empty(cx)
 }
 
-/// Whether the member votes without its database. It then has an empty store at revision 1.
+/// Whether a stalled member has no keys to give up, as when an empty store stands in for its database.
 fn is_empty(cx: &Context<'_>) -> bool {
     cx.is_stalled() && cx.local.database.revision == 1
 }
@@ -174,92 +161,85 @@ impl Task for Scrub {
 /// Records findings, and leaves for their repair.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// Time from which the peers know of the damage for sure.
-    known_from: Option<Duration>,
-    /// Whether that damage is a stall.
-    was_stalled: bool,
-    /// The journal makes the next start repair the database.
-    is_pending: bool,
-    /// The last finding that has gone to the journal. Its record also saves the earlier ones.
-    last_record: Option<Finding>,
-    /// Time of the next attempt, if that record has failed.
+    /// Whether the member is stalled, and the time from which the peers know that, and its damage, for sure.
+    known: Option<(bool, Duration)>,
+    /// The finding of the running job.
+    recording: Option<(Finding, Purpose)>,
+    /// Time of the next record, if the last one has failed.
     record_again_at: Option<Duration>,
-    /// End of the last record.
-    recorded_at: Duration,
+    /// The part whose repair the last record has prepared, and the end of that record.
+    prepared: Option<(Part, Duration)>,
     returns: Returns,
-    waits: WaitLog,
+}
+
+/// The reason for a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// The journal lacks the finding. Without it, a restart would hide a difference between the members.
+    Finding,
+    /// The member is about to fetch or to leave.
+    Repair,
 }
 
 impl Task for Repair {
     fn begin(&mut self, cx: &mut Context<'_>) -> Next {
         laggards::update(cx);
         self.returns.update(cx);
-        if let Some(finding) = self.next_record(cx) {
-            self.last_record = Some(finding.clone());
-            let repeats =
-                self.is_pending && self.record_again_at.is_some() && database_to_repair(cx).is_some();
-            // A start repairs a log without peers.
-            let is_pending = finding.damage == Damage::Log || repeats;
-            return Next::Run(Job::Record { finding, is_pending });
+        if cx.state.fetch == Progress::Wanted {
+            cx.state.fetch = Progress::Idle;
         }
-        // The next start would forget the damage, or end because it cannot write files either. A new directory has a new journal.
-        let keeps_directory = !cx.state.is_covered && log_to_repair(cx).is_none_or(|log| !log.needs_new_id);
-        let lacks_journal = self.record_again_at.is_some() && keeps_directory;
+        cx.state.findings.unrecorded.retain(|it| it.damage != Damage::Disputed || cx.state.is_disputed);
+        if self.may_record(cx)
+            && let Some(finding) = cx.state.findings.unrecorded.pop_front()
+        {
+            return self.record(finding, Purpose::Finding);
+        }
         // A stalled member never applies the removals of its peers.
         if cx.is_only_voter() || cx.local.applied < cx.state.alone_at {
-            return match cx.state.findings.database.clone() {
+            return match (log_to_repair(cx).cloned(), cx.state.findings.database.clone()) {
                 // The restart is short, and a crash before it could cost the only log. A damaged database may not open again.
-                None if cx.config.repairs && !lacks_journal && log_to_repair(cx).is_some() => {
-                    self.leave(cx, Part::Log)
-                }
-                _ if cx.state.is_covered && log_to_repair(cx).is_some() => cx.exit(Exit::Repair(Part::Log)),
-                Some(Finding { damage: Damage::Stalled, what, .. }) => cx.exit(Exit::Failed(what)),
+                (Some(log), None) if cx.config.repairs => self.leave(cx, log, Exit::Repair(Part::Log)),
+                (Some(_), _) if cx.state.is_covered => cx.exit(Exit::Repair(Part::Log)),
+                (_, Some(Finding { damage: Damage::Stalled, what, .. })) => cx.exit(Exit::Failed(what)),
                 _ => Next::Idle,
             };
         }
-        if !wants_repair(cx) {
+        pass_leadership(cx);
+        let Some(finding) = log_to_repair(cx).or(database_to_repair(cx)).cloned() else {
             if may_be_right(cx) && matches!(cx.state.findings.worst(), Some(Damage::Rows | Damage::Stalled)) {
-                self.waits.note(cx.now, Part::Database, MAY_BE_RIGHT);
+                cx.state.waits.note(cx.now, Part::Database, MAY_BE_RIGHT);
             } else if cx.state.findings.has_both() {
-                self.waits.note(cx.now, Part::Database, MAY_NOT_START);
+                cx.state.waits.note(cx.now, Part::Database, MAY_NOT_START);
             }
-            pass_leadership(cx);
+            return Next::Idle;
+        };
+        if let Err(reason) = self.may_leave(cx, &finding) {
+            let peers = &cx.state.peers;
+            if peers.others(peers.members().unwrap_or(&cx.local.cluster)).all(|it| peers.has_probed(it)) {
+                cx.state.waits.note(cx.now, finding.part(), &reason);
+            }
             return Next::Idle;
         }
-        let delay = cx.state.peers.time_to_be_known(cx.config.request_timeout);
-        let is_stalled = cx.is_stalled();
-        if std::mem::replace(&mut self.was_stalled, is_stalled) != is_stalled {
-            self.known_from = None;
+        if is_empty(cx) && cx.state.peers.is_disputed(cx.now) && !cx.state.is_disputed {
+            // The swap then keeps the file that does not open.
+            cx.state.begin_dispute(String::new());
+            return self.begin(cx);
         }
-        let absence = Absence::Planned {
-            is_stalled,
-            known_from: *self.known_from.get_or_insert(cx.now + delay),
-            is_empty: is_empty(cx),
-        };
-        let (database, has_damaged_log) = (database_to_repair(cx).cloned(), log_to_repair(cx).is_some());
-        // A new id gives up the database too.
-        let needs_donor = database.is_some() || log_to_repair(cx).is_some_and(|log| log.needs_new_id);
-        let may_begin = match lacks_journal {
-            true => Err("it cannot create files or peer connections; check the free space, inodes, permissions and certificates".to_owned()),
-            false => self.may_begin(cx, absence, needs_donor),
-        };
-        match (may_begin, database) {
-            // The record may take long, so the member asks again after it.
-            (Ok(()), Some(finding)) if !self.is_pending => {
-                (self.is_pending, self.last_record) = (true, Some(finding.clone()));
-                Next::Run(Job::Record { finding, is_pending: true })
-            }
-            (Ok(()), _) if hands_over(cx) => Next::Idle,
-            (Ok(()), _) => self.leave(cx, if has_damaged_log { Part::Log } else { Part::Database }),
-            (Err(reason), database) => {
-                self.wait(cx, &reason, if database.is_some() { Part::Database } else { Part::Log });
+        match (finding.part(), cx.state.fetch.clone()) {
+            // The check of a copy holds the database open.
+            (_, Progress::Fetching) => Next::Idle,
+            (Part::Log, _) => self.leave(cx, finding, Exit::Repair(Part::Log)),
+            (_, Progress::Ready(exit)) => self.leave(cx, finding, exit),
+            _ if self.prepared.is_none() => self.prepare(cx, finding),
+            _ => {
+                cx.state.fetch = Progress::Wanted;
                 Next::Idle
             }
         }
     }
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
-        self.recorded_at = cx.now;
+        let (finding, purpose) = self.recording.take().expect("the only job is a record");
         let has_failed_before = self.record_again_at.take().is_some();
         if let Outcome::Failed(error) = outcome {
             if has_failed_before {
@@ -267,103 +247,94 @@ impl Task for Repair {
             } else {
                 tracing::warn!(error, "the repair cannot be prepared; the member keeps trying");
             }
-            self.record_again_at = Some(cx.now + cx.config.election_timeout);
+            (self.record_again_at, self.prepared) = (Some(cx.now + cx.config.election_timeout), None);
+            cx.state.findings.unrecorded.extend((purpose == Purpose::Finding).then_some(finding));
+        } else if is_pending(&finding, purpose) {
+            self.prepared = Some((finding.part(), cx.now));
         }
         self.begin(cx)
     }
 }
 
+/// Whether a record makes the next start repair the finding. A log needs no peer for that.
+fn is_pending(finding: &Finding, purpose: Purpose) -> bool {
+    purpose == Purpose::Repair || finding.damage == Damage::Log
+}
+
 impl Repair {
-    /// A finding that the journal lacks. Without it, a restart would hide a difference between the members.
-    fn next_record(&mut self, cx: &mut Context<'_>) -> Option<Finding> {
-        let holds = |finding: &Finding| finding.damage != Damage::Disputed || cx.state.is_disputed;
-        if !self.last_record.as_ref().is_some_and(holds) {
-            self.record_again_at = None;
-        }
-        let is_due = self.record_again_at.is_some_and(|time| cx.now >= time) && !cx.state.is_covered;
-        cx.state.findings.unrecorded.retain(holds);
-        cx.state.findings.unrecorded.pop_front().or_else(|| self.last_record.take_if(|_| is_due))
+    fn may_record(&self, cx: &Context<'_>) -> bool {
+        !cx.state.is_covered && self.record_again_at.is_none_or(|time| cx.now >= time)
     }
 
-    /// Stops for the repair. After a wait, another record first shows whether the member can still create files and connections.
-    fn leave(&mut self, cx: &mut Context<'_>, part: Part) -> Next {
-        let is_old = cx.now > self.recorded_at + 2 * cx.config.election_timeout;
-        if self.last_record.as_ref().is_some_and(|it| it.damage == Damage::Disputed) {
-            // The dispute may have ended.
-            self.last_record = log_to_repair(cx).or(database_to_repair(cx)).cloned();
-        }
-        match self.last_record.clone().filter(|_| is_old && !cx.state.is_covered) {
-            Some(finding) => Next::Run(Job::Record {
-                is_pending: finding.damage == Damage::Log || part == Part::Database,
-                finding,
-            }),
-            None => cx.exit(Exit::Repair(part)),
+    fn record(&mut self, finding: Finding, purpose: Purpose) -> Next {
+        self.recording = Some((finding.clone(), purpose));
+        Next::Run(Job::Record { is_pending: is_pending(&finding, purpose), finding })
+    }
+
+    /// Makes the repair pending. The record also shows whether a restart could create files and connections.
+    fn prepare(&mut self, cx: &Context<'_>, finding: Finding) -> Next {
+        if self.may_record(cx) { self.record(finding, Purpose::Repair) } else { Next::Idle }
+    }
+
+    /// Stops after a recent record. The record may take long, so the member asks its peers again after it.
+    fn leave(&mut self, cx: &mut Context<'_>, finding: Finding, exit: Exit) -> Next {
+        let is_recent =
+            |(part, time)| part == finding.part() && cx.now <= time + 2 * cx.config.election_timeout;
+        // Another directory has another journal.
+        let keeps_directory = !finding.needs_new_id && finding.damage != Damage::Covered;
+        if keeps_directory && !self.prepared.is_some_and(is_recent) {
+            self.prepare(cx, finding)
+        } else if leadership::is_under_way(cx) {
+            // The stop would also accept a successor that is not current.
+            Next::Idle
+        } else {
+            cx.exit(exit)
         }
     }
 
-    /// Whether the member may leave, and then finds what its repair needs. The error is the reason to wait.
-    fn may_begin(&self, cx: &Context<'_>, absence: Absence, needs_donor: bool) -> Result<(), String> {
-        if is_mutant!(LeavesWithoutSpareVoter) && peers_can_repair(&cx.local.cluster, cx.id()) {
+    /// Whether the others can serve without the member, and have what its repair needs. The error is the reason to wait.
+    fn may_leave(&mut self, cx: &Context<'_>, finding: &Finding) -> Result<(), String> {
+        let (peers, is_stalled, is_empty) = (&cx.state.peers, cx.is_stalled(), is_empty(cx));
+        let has_copy = matches!(cx.state.fetch, Progress::Ready(_));
+        if is_mutant!(LeavesWithoutSpareVoter) && peers_can_repair(&cx.local.cluster, cx.id())
+            || is_mutant!(LeavesOnOldEvidence) && has_copy
+        {
             return Ok(());
         }
-        if database_to_repair(cx).is_some_and(|it| it.is_postponed)
-            && log_to_repair(cx).is_none()
-            && self.known_from.is_some_and(|time| cx.now < time + REPAIR_RETRY)
-        {
-            return Err(
-                "its downloads were refused or have broken off; the next attempt follows after an hour, or after a restart"
-                    .to_owned(),
-            );
-        }
-        cx.state.peers.may_leave(cx.now, absence).map_err(|reason| {
-            let has_keys = matches!(absence, Absence::Planned { is_empty: false, .. });
-            if database_to_repair(cx).is_some() && has_keys && cx.state.peers.is_disputed(cx.now) {
-                format!("{reason}; {MAY_BE_RIGHT}")
-            } else {
-                reason
-            }
+        self.known.take_if(|(was_stalled, _)| *was_stalled != is_stalled);
+        let delay = peers.time_to_be_known(cx.config.request_timeout);
+        let (_, known_from) = *self.known.get_or_insert((is_stalled, cx.now + delay));
+        let returned = &self.returns.recent(cx);
+        let absence = match is_empty && cx.local.connected.is_empty() {
+            // It may lack the URLs of its peers. A peer with an earlier turn would then wait for its vote in vain.
+            true => Absence::Ongoing,
+            false => Absence::Planned { known_from, is_stalled, is_empty, returned },
+        };
+        let gives_up_database = database_to_repair(cx).is_some();
+        peers.may_leave(cx.now, absence).map_err(|reason| {
+            let is_held = gives_up_database && !is_empty && peers.is_disputed(cx.now);
+            if is_held { format!("{reason}; {MAY_BE_RIGHT}") } else { reason }
         })?;
-        // A start looks for a donor only if the log names a spare voter. Otherwise the member would restart without end.
-        if !peers_can_repair(&cx.local.cluster, cx.id()) && self.known_from.is_some_and(|end| cx.now < end) {
-            return Err("the log has yet to receive the new voters".to_owned());
+        // A new id gives up the database too.
+        if gives_up_database && !has_copy || finding.needs_new_id {
+            fetch::donors(cx)?;
         }
-        match choose_donor(&cx.state.peers, cx.now, |_| Some(0)) {
-            Plan::Wait(reason) if needs_donor => Err(reason),
-            // No member of etcd adds a new id, even if this one has `--auto-join`.
-            Plan::NewId if needs_donor => {
-                Err("the other voters run etcd, which cannot send its database; replace this member"
-                    .to_owned())
-            }
-            Plan::Fetch { donor, .. } if database_to_repair(cx).is_some() => {
-                let mut voters = cx.state.peers.current_voters(cx.now);
-                let status =
-                    voters.find_map(|(voter, _, it)| it.status.as_ref().filter(|_| voter.id == donor));
-                if let Some((status, free)) = status.zip(cx.local.free) {
-                    check_space(status.size, free).map_err(|error| error.to_string())?;
-                }
-                check_donors(&cx.state.peers, cx.now)?;
-                self.returns.check(cx)
-            }
-            _ => self.returns.check(cx),
-        }
-    }
-
-    /// Logs the wait, and passes the leadership on.
-    fn wait(&mut self, cx: &mut Context<'_>, reason: &str, part: Part) {
-        let peers = &cx.state.peers;
-        if peers.others(peers.members().unwrap_or(&cx.local.cluster)).all(|member| peers.has_probed(member)) {
-            self.waits.note(cx.now, part, reason);
-        }
-        // The probe of a member that needs the database ends only at its time limit.
-        pass_leadership(cx);
+        Ok(())
     }
 }
 
-/// Passes the leadership on before the member leaves, and returns whether that is under way. The stop would also
-/// accept a successor that is not current.
-fn hands_over(cx: &mut Context<'_>) -> bool {
-    pass_leadership(cx);
-    leadership::is_under_way(cx)
+/// Logs why a repair waits: each reason at once, and again after [`REMINDER`].
+#[derive(Debug, Default)]
+pub(super) struct WaitLog(BTreeMap<String, Duration>);
+
+impl WaitLog {
+    pub(super) fn note(&mut self, now: Duration, part: Part, reason: &str) {
+        self.0.retain(|_, time| now < *time + REMINDER);
+        if !self.0.contains_key(reason) {
+            tracing::warn!(reason, "the repair of the {part} waits");
+            self.0.insert(reason.to_owned(), now);
+        }
+    }
 }
 
 /// Asks for a leader with a sound database, if the member [wants a successor](wants_successor).

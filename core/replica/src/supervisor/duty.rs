@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use stanchion_raft::Role;
 
-use super::damage::Findings;
+use super::damage::{Findings, WaitLog};
+use super::fetch::Progress;
 use super::health;
 use super::laggards::Laggards;
 use super::leadership::ranking::Ranking;
@@ -72,6 +73,8 @@ pub(super) struct State {
     pub(super) transfer: Option<Attempt>,
     pub(super) pause: Pause,
     pub(super) findings: Findings,
+    pub(super) fetch: Progress,
+    pub(super) waits: WaitLog,
     pub(super) laggards: Laggards,
     pub(super) disk_alarm: DiskAlarm,
     /// A comparison has shown that members differ. The own database may then be the last right one.
@@ -96,7 +99,6 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn new(identity: Identity, peers: Peers) -> State {
-        let findings = Findings::default();
         State {
             identity,
             stage: Stage::Opened,
@@ -107,7 +109,9 @@ impl State {
             health: health::Verdict::default(),
             transfer: None,
             pause: Pause::default(),
-            findings,
+            findings: Findings::default(),
+            fetch: Progress::Idle,
+            waits: WaitLog::default(),
             laggards: Laggards::default(),
             disk_alarm: DiskAlarm::default(),
             is_disputed: false,
@@ -129,6 +133,13 @@ impl State {
             self.peers.forget();
         }
         self.findings.add(finding)
+    }
+
+    /// Notes that members differ, also in the journal. This member may be sound.
+    pub(super) fn begin_dispute(&mut self, difference: String) {
+        if !std::mem::replace(&mut self.is_disputed, true) {
+            self.findings.unrecorded.push_back(Finding::new(super::Damage::Disputed, difference));
+        }
     }
 }
 

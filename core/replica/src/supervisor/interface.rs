@@ -131,6 +131,8 @@ pub enum Exit {
     Removed,
     /// It is the only voter, and this damage keeps it from applying entries.
     Failed(String),
+    /// Its database is damaged, and `--max-repairs-per-day` allows no repair. The text has the remedy.
+    Forbidden(String),
 }
 
 /// Work that takes time. Each job ends with [`Outcome::Failed`], or with the outcome that is named here, or else with
@@ -156,10 +158,19 @@ pub enum Job {
     Record {
         /// The finding.
         finding: Finding,
-        /// The next start must repair the damage before the member takes part in its cluster. The repair of the log
+        /// The member is about to repair the damage. The repair of the log
         /// needs a sound database, and the reverse, so the driver then checks the other part.
         is_pending: bool,
     },
+    /// Download and check a database with the [`Recipient`](crate::repair::Recipient), which gives the outcome.
+    Fetch {
+        /// The id of the member that sends it.
+        donor: u64,
+        /// The peer URL at which that has answered.
+        url: String,
+    },
+    /// Call [`Recipient::discard`](crate::repair::Recipient::discard).
+    DiscardCopy,
     /// Read and check all files. It fails if the pass is interrupted.
     Scrub,
     /// Hash the own store: [`Outcome::of_hashing`].
@@ -202,6 +213,10 @@ pub enum Outcome {
     Done,
     /// The job has failed for this reason.
     Failed(String),
+    /// The donor's database contradicts own data with valid checksums in this part.
+    Differs(String),
+    /// No download has begun, because of [`Exit::Forbidden`].
+    Forbidden(String),
     /// The hash of the own store at its current revision.
     Hash {
         /// The hash.

@@ -3,14 +3,15 @@
 mod comparison;
 mod config;
 mod damage;
-mod donor;
 mod duty;
+mod fetch;
 mod health;
 mod interface;
 mod laggards;
 mod leader_checks;
 mod leadership;
 mod membership;
+mod new_id;
 mod peers;
 mod quorum;
 mod returns;
@@ -31,11 +32,11 @@ pub use stanchion_condition::{Condition, Damage, Disk, Diversion, Phase, Sicknes
 pub use crate::disk_clock::{DiskLatency, DiskTimer};
 pub use config::{Config, Memory};
 pub use damage::Finding;
-pub use donor::{DonorSearch, FetchFailure, Plan};
 pub use health::{Latencies, LinkTimers};
 pub use interface::{Action, Database, Exit, Job, Local, Outcome};
 pub use laggards::SnapshotPlan;
 pub use leadership::ranking::is_unfit_to_lead;
+pub use new_id::NewIdWait;
 pub use peers::{PeerReport, PeerStatus};
 pub use timers::Duty;
 pub use verdict::PeerState;
@@ -65,6 +66,7 @@ struct Tasks {
     health: health::Health,
     survey: survey::Survey,
     repair: damage::Repair,
+    fetch: fetch::Fetch,
     scrub: damage::Scrub,
     disk_alarm: space::DiskAlarmTask,
     membership: membership::Rounds,
@@ -85,6 +87,7 @@ impl Tasks {
             Duty::Health => &mut self.health,
             Duty::Survey => &mut self.survey,
             Duty::Repair => &mut self.repair,
+            Duty::Fetch => &mut self.fetch,
             Duty::Scrub => &mut self.scrub,
             Duty::DiskAlarm => &mut self.disk_alarm,
             Duty::Membership => &mut self.membership,
@@ -109,6 +112,7 @@ impl Supervisor {
             health: health::Health::default(),
             survey: survey::Survey,
             repair: damage::Repair::default(),
+            fetch: fetch::Fetch::default(),
             scrub: damage::Scrub,
             disk_alarm: space::DiskAlarmTask::default(),
             membership: membership::Rounds::new(config.membership.clone().unwrap_or_default()),
@@ -184,11 +188,7 @@ impl Supervisor {
     pub fn handle_covering(&mut self, keeps_data: bool, log: Option<u64>) -> bool {
         (self.state.is_covered, self.state.covering_log) = (true, log);
         let finding = Finding::new(Damage::Covered, "a volume covers the files of this member");
-        let is_new = self.state.add_finding(Finding { needs_new_id: !keeps_data, ..finding });
-        if is_new {
-            self.state.findings.skip_last_record();
-        }
-        is_new
+        self.state.add_finding(Finding { needs_new_id: !keeps_data, ..finding })
     }
 
     /// Notes that the volume is gone. The finding stays, because the member may have written files to the volume.
@@ -222,11 +222,13 @@ impl Supervisor {
         }
     }
 
-    /// Whether the member must not truncate its log: it applies no entries, a sound voter may need them, or the snapshot file
-    /// would go to a volume that covers its directory.
+    /// Whether the member must not truncate its log: it applies no entries, a sound voter or a fetched database may need them, or
+    /// the snapshot file would go to a volume that covers its directory.
     #[must_use]
     pub fn keeps_log(&self) -> bool {
-        self.damage() == Some(Damage::Stalled) || self.state.laggards.keeps_log || self.state.is_covered
+        let State { laggards, is_covered, fetch, .. } = &self.state;
+        let has_copy = matches!(fetch, fetch::Progress::Fetching | fetch::Progress::Ready(_));
+        self.damage() == Some(Damage::Stalled) || laggards.keeps_log || *is_covered || has_copy
     }
 
     /// Notes that the member has published its name and client URLs through the log. The next tick continues the start.

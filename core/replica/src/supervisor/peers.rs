@@ -64,16 +64,16 @@ fn only_votes(condition: &Condition) -> bool {
 
 /// The situation of a member that asks whether it may leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Absence {
-    /// It still votes. A peer with damage or a full disk may fail next, and does not count.
+pub(super) enum Absence<'a> {
+    /// It still votes. A peer with damage or a full disk may fail next, and does not count. Nor does one that has just `returned`.
     ///
     /// Damaged members take turns: stalled ones first, because they serve no client, and then by id. So a damaged peer with a later
     /// turn does count, if it has answered at or after `known_from`. It can then no longer act on an older state of this member.
     ///
     /// Peers in a dispute count only if this member `is_empty`. It then has no keys to give up, and their dispute cannot end
     /// without its state.
-    Planned { known_from: Duration, is_stalled: bool, is_empty: bool },
-    /// It is out of service already, and is about to set its files aside. Each peer that votes and stores entries counts.
+    Planned { known_from: Duration, is_stalled: bool, is_empty: bool, returned: &'a [u64] },
+    /// It gives no vote and serves no client. Each peer that votes and stores entries counts.
     Ongoing,
 }
 
@@ -259,7 +259,7 @@ impl Peers {
     ///
     /// # Errors
     /// The reason to wait, for the operator.
-    pub(super) fn may_leave(&self, now: Duration, absence: Absence) -> Result<(), String> {
+    pub(super) fn may_leave(&self, now: Duration, absence: Absence<'_>) -> Result<(), String> {
         let Some(cluster) = self.members() else {
             let urls: Vec<&str> = self.answers.keys().map(String::as_str).collect();
             return Err(format!("no member with a quorum answers at {}", urls.join(", ")));
@@ -267,6 +267,7 @@ impl Peers {
         let stays = |id: u64, time: Duration, report: &PeerReport| match absence {
             _ if report.says(|it| it.phase == Phase::Leaving) || self.has_hung_log(report) => false,
             Absence::Ongoing => true,
+            Absence::Planned { returned, .. } if returned.contains(&id) => false,
             Absence::Planned { .. } if report.says(|it| it.has_full_disk() || it.sickness.is_some()) => false,
             Absence::Planned { is_empty: false, .. } if report.says(Condition::is_disputed) => false,
             Absence::Planned { known_from, is_stalled, .. } if report.says(awaits_repair) => {
@@ -291,7 +292,7 @@ impl Peers {
         let names: Vec<String> = missing.map(called).collect();
         Err(match names.is_empty() {
             true => "the other voters are no majority".to_owned(),
-            false => format!("no majority is sound; missing: {}", names.join(", ")),
+            false => format!("no majority is sound and steady; missing: {}", names.join(", ")),
         })
     }
 }

@@ -11,8 +11,6 @@ use stanchion_condition::{Damage, Phase};
 use super::Latencies;
 use super::duty::{Context, Stage};
 use super::peers::PeerReport;
-use crate::membership::Member;
-use crate::membership::replacement::called;
 
 /// Number of election timeouts after its return from which a voter counts. By default, this is etcd's time for changes of members.
 const STEADY: u32 = 5;
@@ -51,18 +49,9 @@ impl Returns {
         self.connected.clone_from(connected);
     }
 
-    /// Fails with the reason to wait if the majority needs a voter that has just returned. A stalled member serves nothing, and a
-    /// covered one ends at its next log segment, so these do not wait.
-    pub(super) fn check(&self, cx: &Context<'_>) -> Result<(), String> {
-        let (peers, cluster) = (&cx.state.peers, &cx.local.cluster);
-        let voters = peers.others(cluster).filter(|peer| !peer.is_learner && peers.report(peer).is_some());
-        let (recent, steady): (Vec<&Member>, Vec<&Member>) =
-            voters.partition(|voter| self.times.contains_key(&voter.id));
-        let is_urgent = cx.state.is_covered || cx.state.findings.worst() == Some(Damage::Stalled);
-        if is_urgent || recent.is_empty() || cluster.is_majority(steady.len()) {
-            return Ok(());
-        }
-        let names: Vec<String> = recent.into_iter().map(called).collect();
-        Err(format!("members may be slow, or restarting in turn; not steady yet: {}", names.join(", ")))
+    /// The peers on which the member does not count yet. A stalled member serves nothing, and a covered one ends at its next log
+    /// segment, so these do not wait.
+    pub(super) fn recent(&self, cx: &Context<'_>) -> Vec<u64> {
+        self.times.keys().copied().filter(|_| !cx.state.is_covered && !cx.is_stalled()).collect()
     }
 }

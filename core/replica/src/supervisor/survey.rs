@@ -9,7 +9,7 @@ use super::{Action, damage, short_log};
 use crate::apply::NO_SPACE;
 
 /// Pause between two probes of a peer that answers at once.
-const PAUSE: Duration = Duration::from_millis(500);
+pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Survey;
@@ -28,17 +28,19 @@ impl Task for Survey {
             || cx.state.health.needs_peers
             || cx.state.asks_for_leadership
             || has_short_log;
+        let has_old_members = has_short_log || cx.is_stalled();
         let peers = &mut cx.state.peers;
         if !is_needed {
             peers.forget();
             return Next::Idle;
         }
         let mut urls = peers.urls(peers.members().unwrap_or(&cx.local.cluster));
-        if let (true, None, Some(Ok(list)), Some(own)) =
-            (has_short_log, peers.members(), &cx.local.list, &cx.config.membership)
-        {
-            // All members of that log may have been replaced.
-            urls.extend(list.urls_without(&own.peer_urls));
+        if has_old_members && peers.members().is_none() {
+            // The member may know no others, or only replaced ones.
+            urls.extend(cx.config.known_urls.iter().cloned());
+            if let (Some(Ok(list)), Some(own)) = (&cx.local.list, &cx.config.membership) {
+                urls.extend(list.urls_without(&own.peer_urls));
+            }
         }
         urls.retain(|url| peers.begin_probe(url));
         urls.iter().for_each(|url| peers.time_probe(cx.now, url));

@@ -1,5 +1,6 @@
 mod comparison;
 mod covered;
+mod fetch;
 mod repair;
 
 use std::collections::BTreeSet;
@@ -46,8 +47,6 @@ enum Peer {
     Damaged,
     Stalled,
     FullDisk,
-    Donates,
-    LacksRoom,
     Hangs,
     Slow,
     Unlinked,
@@ -80,13 +79,7 @@ impl Peer {
                 committed: 0,
                 size: 50_000_000,
                 condition,
-                latencies: matches!(
-                    self,
-                    Peer::Hangs | Peer::Slow | Peer::Unlinked | Peer::Donates | Peer::LacksRoom
-                )
-                .then(|| Latencies {
-                    is_donating: self == Peer::Donates,
-                    lacks_room_to_donate: self == Peer::LacksRoom,
+                latencies: matches!(self, Peer::Hangs | Peer::Slow | Peer::Unlinked).then(|| Latencies {
                     links: [(2, SECOND * u32::from(self == Peer::Unlinked)), (3, Duration::ZERO)].into(),
                     log: DiskLatency {
                         pending: SECOND * u32::from(self == Peer::Hangs),
@@ -206,8 +199,22 @@ impl Driver {
         self.wait(SECOND);
     }
 
-    fn assert_leaves_for_its_database(&mut self) {
+    /// Ends the record before a download, which then runs.
+    fn prepare(&mut self) {
         assert!(matches!(self.finish(Outcome::Done), Job::Record { is_pending: true, .. }));
+    }
+
+    /// Ends the download, and returns its donor.
+    fn fetch(&mut self, outcome: Outcome) -> u64 {
+        assert!(self.supervisor.keeps_log() && self.condition().phase != Phase::Leaving);
+        let Job::Fetch { donor, url: asked } = self.finish(outcome) else { panic!("no download") };
+        assert_eq!(asked, url(donor));
+        donor
+    }
+
+    fn assert_leaves_for_its_database(&mut self) {
+        self.prepare();
+        self.fetch(Outcome::Done);
         assert_eq!(self.take(), [Action::Exit(Exit::Repair(Part::Database))]);
         assert_eq!((self.condition().phase, self.supervisor.deadline()), (Phase::Leaving, None));
     }
@@ -405,24 +412,5 @@ fn the_leader_disarms_only_the_alarm_of_a_removed_member() {
         driver.local.leadership = Leadership { leader, role, ..driver.local.leadership };
         driver.wait(Duration::ZERO);
         assert_eq!(driver.take().contains(&disarm), role == Role::Leader);
-    }
-}
-
-#[test]
-fn an_absent_voter_is_missed_if_no_list_has_a_majority_without_it() {
-    // The number of voters in the lists of the members from 2 on; 0 if one is silent.
-    for (own, lists, expected) in [
-        (1, &[3, 3][..], false),
-        (1, &[3, 0], true),
-        (1, &[3], false),
-        (1, &[0, 0], false),
-        (9, &[3, 0], false),
-        (1, &[5, 0, 5, 5], false),
-        (1, &[3, 0, 5, 5], false),
-        (1, &[5, 0, 0, 5], true),
-    ] {
-        let answer = |(id, &voters): (u64, &u64)| (url(id), (voters > 0).then(|| cluster(voters, 0)));
-        let answers: Vec<_> = (2..).zip(lists).map(answer).collect();
-        assert_eq!(DonorSearch::is_missed(own, &answers), expected, "{own} {lists:?}");
     }
 }

@@ -22,6 +22,8 @@ pub enum Duty {
     Survey,
     /// Records damage, and leaves for its repair.
     Repair,
+    /// Fetches and checks the database of a peer.
+    Fetch,
     /// Raises and ends the alarm for a full disk.
     DiskAlarm,
     /// Runs the rounds of `--auto-join` and `--leader-priority`.
@@ -46,12 +48,13 @@ pub enum Duty {
 
 impl Duty {
     /// The order within a tick. A duty comes after those whose results it uses.
-    pub(super) const ALL: [Duty; 15] = [
+    pub(super) const ALL: [Duty; 16] = [
         Duty::Scrub,
         Duty::Comparison,
         Duty::Health,
         Duty::Survey,
         Duty::Repair,
+        Duty::Fetch,
         Duty::DiskAlarm,
         Duty::Membership,
         Duty::Quorum,
@@ -68,7 +71,9 @@ impl Duty {
     fn first_run(self, config: &Config) -> (Stage, Option<Duration>) {
         let at_once = |is_on: bool| is_on.then_some(Duration::ZERO);
         match self {
-            Duty::Survey | Duty::Repair | Duty::DiskAlarm | Duty::Quorum => (Stage::Opened, at_once(true)),
+            Duty::Survey | Duty::Repair | Duty::Fetch | Duty::DiskAlarm | Duty::Quorum => {
+                (Stage::Opened, at_once(true))
+            }
             Duty::Scrub => (Stage::Opened, config.scrub_interval.map(|interval| interval.min(FIRST_SCRUB))),
             Duty::Membership => (Stage::Opened, at_once(config.membership.is_some())),
             Duty::Comparison => (Stage::Joined, at_once(true)),

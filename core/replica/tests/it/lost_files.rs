@@ -195,13 +195,15 @@ fn a_database_that_is_newer_than_the_log_needs_other_members() {
 }
 
 #[test]
-fn a_damaged_database_never_makes_room_for_its_replacement() {
-    use stanchion_replica::repair::{Event, Journal, Now, Opened, Part, RepairError, Start};
+fn an_unfit_copy_never_replaces_the_database() {
+    use stanchion_replica::repair::{Event, Journal, Now, Opened, Part, Recipient, Remedy, Start};
+    use stanchion_replica::supervisor::Outcome;
     let dir = tempfile::tempdir().unwrap();
     member(dir.path(), &["a", "b", "c"], &[]);
+    let layout = Layout::new(dir.path(), None);
     let start = Start {
         disk: Arc::new(RealDisk),
-        layout: Layout::new(dir.path(), None),
+        layout: layout.clone(),
         config: Config { quota_bytes: None, max_learners: 1, lease: stanchion_lease::Config::default() },
         options: StoreSettings::default(),
         wal_options: Options::default(),
@@ -213,15 +215,16 @@ fn a_damaged_database_never_makes_room_for_its_replacement() {
         repairs_per_day: 1,
         is_forced: false,
     };
-    let (mut journal, now) = (Journal::default(), Now { seconds: 0, free: 5_000_000 });
+    let files = || std::fs::read_dir(&layout.snap).unwrap().count();
+    let (mut journal, before) = (Journal::default(), files());
     journal.record(Event::new(0, Part::Database, "a row")).unwrap();
-    let Opened::Damaged(mut recipient) = start.open(&mut journal, now).unwrap() else { panic!("no repair") };
-    assert!(matches!(recipient.receive(now.free, now), Err(RepairError::NoSpace { .. })));
-    let mut receiver = recipient.receive(4, now).unwrap();
+    std::fs::write(layout.fetched(), "damaged after its check").unwrap();
+    let Opened { booted, stall } = start.open(&mut journal, Now { seconds: 0, free: 0 }).unwrap();
+    assert_eq!((stall, journal.events()[0].remedy, files()), (None, Some(Remedy::None), before));
+
+    let recipient = Recipient::new(start, &booted);
+    let mut receiver = recipient.receive().unwrap();
     receiver.write(b"junk").unwrap();
-    let received = receiver.finish(4).unwrap();
-    assert!(matches!(recipient.install(&mut journal), Err(RepairError::Unfit(_))));
-    assert!(!received.exists());
-    drop(recipient);
-    assert!(start.resume(&mut journal).unwrap());
+    assert!(matches!(recipient.check(receiver, 4, booted.applier.store()), Outcome::Failed(_)));
+    assert_eq!(files(), before);
 }

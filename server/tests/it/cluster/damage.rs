@@ -262,6 +262,9 @@ async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() 
     assert_eq!(std::fs::read(&db).unwrap(), garbage);
     let stalled = r#"stanchion_member_condition{cause="stalled"}"#;
     eventually("the condition", async || super::backup::metric(&members[0], stalled)).await;
+    let page =
+        |path| crate::system::process::http(members[0].client.trim_start_matches("http://"), "GET", path, "");
+    assert_eq!(["/health?serializable=true", "/health"].map(|path| page(path).0), [200, 503]);
     for command in ["status", "doctor"] {
         eventually(command, async || {
             ctl(&members[2], command).1.contains("found its database damaged").then_some(())
@@ -275,6 +278,20 @@ async fn a_member_whose_database_does_not_open_votes_until_it_can_be_repaired() 
     members[0].until_said("repaired damage").await;
     has_balance(&members[0]).await;
     all_have_the_same_history(&members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_that_has_lost_its_database_and_its_snapshot_files_is_repaired() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut members = with_balance(three_with(dir.path(), &[("snapshot-count", "5")])).await;
+    members[0].until_said("saved snapshot to disk").await;
+    members[0].stop().await;
+    std::fs::remove_dir_all(file(&members[0], "member/snap")).unwrap();
+    std::fs::create_dir(file(&members[0], "member/snap")).unwrap();
+    std::fs::write(file(&members[0], "member/snap/db"), vec![7; 1 << 16]).unwrap();
+    members[0].start();
+    members[0].until_said("fetched the database of a peer").await;
+    has_balance(&members[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -309,7 +326,7 @@ async fn a_member_without_repairs_votes_while_the_others_need_it() {
 
 /// The donors find their damage only while they send their databases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_returns_to_its_database_if_all_donors_are_damaged() {
+async fn a_member_keeps_its_database_if_all_donors_are_damaged() {
     const DEBT: &str = "debt=2000";
     let dir = tempfile::tempdir().unwrap();
     let mut members = with_balance(three(dir.path())).await;
@@ -334,6 +351,7 @@ async fn a_member_returns_to_its_database_if_all_donors_are_damaged() {
     }
     has_balance(&members[0]).await;
     put(&members[0], "other", "with three damaged members").await;
+    assert!(members.iter().all(|member| !member.said("starts again")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -652,7 +670,7 @@ async fn one_rebuilt_member_repairs_a_cluster_in_which_all_have_stalled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_has_left_for_its_repair_serves_again_if_the_majority_needs_it() {
+async fn a_member_with_a_pending_repair_and_no_copy_serves_from_its_database() {
     use stanchion_replica::boot::Layout;
     use stanchion_replica::repair::{Event, Journal, Part};
     let dir = tempfile::tempdir().unwrap();
@@ -664,7 +682,6 @@ async fn a_member_that_has_left_for_its_repair_serves_again_if_the_majority_need
     let mut journal = Journal::open(std::sync::Arc::new(stanchion_disk::RealDisk), &layout);
     journal.record(Event::new(0, Part::Database, "a row")).unwrap();
     members[0].start();
-    // The port closes the connections that it has accepted during the repair.
     let write = pb::PutRequest { key: "other".into(), ..Default::default() };
     eventually("a write", async || members[0].kv().put(write.clone()).await.ok()).await;
     members[1].start();

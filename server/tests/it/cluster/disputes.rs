@@ -105,8 +105,8 @@ async fn an_outvoted_database_is_kept_if_it_does_not_open() {
 }
 
 /// Three members that know of their dispute. Only the first one is right.
-async fn in_dispute(dir: &Path) -> Vec<Member> {
-    let mut members = with_balance(three_with(dir, &[("scrub-interval", "100ms")])).await;
+async fn in_dispute(dir: &Path, flags: &[(&str, &str)]) -> Vec<Member> {
+    let mut members = with_balance(three_with(dir, &[&[("scrub-interval", "100ms")], flags].concat())).await;
     for member in &mut members[1..] {
         member.stop().await;
         let db = file(member, "member/snap/db");
@@ -125,7 +125,7 @@ async fn in_dispute(dir: &Path) -> Vec<Member> {
 async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_it() {
     for (has_log, kept) in [(true, "member/snap/db.disputed"), (false, "member.former/snap/db.disputed")] {
         let dir = tempfile::tempdir().unwrap();
-        let mut members = in_dispute(dir.path()).await;
+        let mut members = in_dispute(dir.path(), &[]).await;
         members[0].stop().await;
         let advice = eventually("the dispute", async || {
             Some(ctl(&members[1], "doctor").1).filter(|it| it.contains("different data"))
@@ -167,7 +167,7 @@ async fn a_disputed_database_is_kept_and_named_if_its_member_cannot_start_with_i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_equal_copies_do_not_overrule_a_member_with_checksums() {
     let dir = tempfile::tempdir().unwrap();
-    let members = in_dispute(dir.path()).await;
+    let members = in_dispute(dir.path(), &[]).await;
     members[1].until_said("the checksums of the database are void").await;
     put(&members[1], "other", "the cluster goes on").await;
     has_balance(&members[0]).await;
@@ -215,15 +215,11 @@ async fn a_snapshot_of_a_wrong_majority_does_not_destroy_checked_rows() {
         put(&members[1], &format!("k{n}"), "v").await;
     }
     members[0].start();
-    has_kept_balance(&members[0]).await;
-    eventually("the advice", async || ctl(&members[1], "doctor").1.contains("db.disputed").then_some(()))
-        .await;
-}
-
-async fn has_kept_balance(member: &Member) {
-    let path = file(member, "member/snap/db.disputed");
+    let path = file(&members[0], "member/snap/db.disputed");
     let kept = eventually("the former database", async || std::fs::read(&path).ok()).await;
     assert!(kept.windows(BALANCE.len()).any(|text| text == BALANCE.as_bytes()));
+    eventually("the advice", async || ctl(&members[1], "doctor").1.contains("db.disputed").then_some(()))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -242,42 +238,19 @@ async fn a_repair_does_not_replace_checked_data_by_that_of_a_wrong_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_member_keeps_its_former_databases_while_members_differ() {
+async fn a_lagging_member_that_knows_of_a_dispute_keeps_its_former_database() {
     let dir = tempfile::tempdir().unwrap();
-    let flags = [("snapshot-count", "5"), ("snapshot-catchup-entries", "1")];
-    let mut members = with_balance(three_with(dir.path(), &flags)).await;
-    for member in &mut members {
-        member.stop().await;
+    let mut members =
+        in_dispute(dir.path(), &[("snapshot-count", "20"), ("snapshot-catchup-entries", "5")]).await;
+    members[1].stop().await;
+    for n in 0..60 {
+        put(&members[0], &format!("k{n}"), "v").await;
     }
-    // Either of the two may lead. They differ, so neither gets checksums.
-    for member in &members[1..] {
-        super::corruption::void_checksums(&file(member, "member/snap/db"));
-        flip(&file(member, "member/snap/db"), BALANCE).await;
-    }
-    flip(&file(&members[2], "member/snap/db"), "sound").await;
-    members[1..].iter_mut().for_each(Member::start);
-    for n in 0..40 {
-        put(&members[1], &format!("k{n}"), "v").await;
-    }
-    members[0].start();
-    has_kept_balance(&members[0]).await;
-    members[0].until_said("the members have different data").await;
-
-    // The member knows of the dispute when it needs the next database.
-    let journal = file(&members[0], "member/repairs");
-    eventually("the record", async || journal.exists().then_some(())).await;
-    members[0].stop().await;
-    for n in 0..40 {
-        put(&members[1], &format!("k{n}"), "w").await;
-    }
-    members[0].start();
-    let kept = eventually("the second former database", async || {
-        let mut files = std::fs::read_dir(file(&members[0], "member/snap")).unwrap().map(Result::unwrap);
-        files.find(|it| it.file_name().to_string_lossy().starts_with("db.disputed."))
-    })
-    .await;
-    has_kept_balance(&members[0]).await;
-    let kept = std::fs::File::open(kept.path()).unwrap();
+    members[1].start();
+    let path = file(&members[1], "member/snap/db.disputed");
+    let kept = eventually("the former database", async || std::fs::read(&path).ok()).await;
+    assert!(kept.windows(BALANCE.len()).any(|text| text == b"balance=9000"));
+    let kept = std::fs::File::open(path).unwrap();
     eventually("the end of its lock", async || kept.try_lock().ok()).await;
 }
 

@@ -270,8 +270,7 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
     use super::damage::{file, flip};
     let dir = tempfile::tempdir().unwrap();
     let disks = Disks::new(dir.path());
-    // With reports of the donors, the member would not leave.
-    let members = three_with(&disks.path, &[("scrub-interval", "1s"), ("avoid-sick-members", "false")]);
+    let members = three_with(&disks.path, &[("scrub-interval", "1s")]);
     agreed_leader(&members).await;
     put(&members[0], "account", "balance=1000000").await;
     for n in 0..128 {
@@ -282,11 +281,12 @@ async fn a_donor_refuses_a_download_that_could_fill_its_disk() {
         disks.leave(donor, 66_000_000);
     }
     flip(&file(&members[2], "member/snap/db"), "balance=1000000").await;
-    eventually("the refusals", async || {
-        (members[2].lines(&["could fill the donor's disk"]) >= 3).then_some(())
+    eventually("the refusals of both donors", async || {
+        (members[2].lines(&["could fill the donor's disk"]) >= 2).then_some(())
     })
     .await;
     assert_eq!(members[2].lines(&["fetching the database"]), 0);
+    assert!(!members[2].said("starts again"));
     assert_eq!(refusal(&members[0], vec![1]).await, None);
 }
 

@@ -1,27 +1,24 @@
-//! Damage to the files of one or two members at a time, and its detection and repair. Only runs with `--damage` have checksums.
+//! Damage to the files of one or two members at a time, and its detection. Only runs with `--damage` have checksums.
 //!
-//! The checks: only a damaged member reports damage, a member leaves only if the others are a majority, and no repair loses a vote or a committed
-//! entry. All other checks apply too, so damage must cause no wrong answer.
+//! The checks: only a damaged member reports damage, and no start loses a committed entry. All other checks apply too, so damage
+//! must cause no wrong answer.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use stanchion_disk::{Disk, OpenOptions, SimDisk};
 use stanchion_mvcc::{CheckpointExtent, DamageHandler};
-use stanchion_replica::boot::{BootError, Booted};
-use stanchion_replica::repair::{
-    Journal, Now, Opened, Part, Recipient, Remedy, RepairError, Start, read_log_end,
-};
+use stanchion_replica::boot::BootError;
+use stanchion_replica::repair::{Journal, Now, Opened, Part, Remedy, RepairError, Start, read_log_end};
 use stanchion_replica::snapshot::of_image;
-use stanchion_replica::supervisor::{Damage, DonorSearch, Finding, Outcome, Plan};
-use stanchion_wal::{HardState, Options, Prepare, Wal, newest_snapshot};
+use stanchion_replica::supervisor::{Damage, Finding, Outcome};
 
 use super::divergence::Divergence;
 use super::node::{Node, Trouble, layout, or_stop};
 use super::queue::Event;
-use super::{Slot, State, World, url};
+use super::repair::Fetched;
+use super::{Slot, State, World};
 use crate::random::Random;
 use crate::scenario::Fault;
 use crate::trace::What;
@@ -56,13 +53,11 @@ pub(super) struct Health {
     /// The last time at which the member has run.
     pub(super) last_step: u64,
     /// Time at which the running process has recorded its first finding.
-    found_at: Option<u64>,
+    pub(super) found_at: Option<u64>,
     /// The member has left for a repair, and has not run since.
     pub(super) has_left: bool,
-    /// The member cannot start, and has found no donor.
-    pub(super) lacks_donor: bool,
-    /// Its peers have no majority without it, so its next start does not wait for them.
-    pub(super) should_vote: bool,
+    /// The last copy of a peer's database that it has accepted.
+    pub(super) copy: Option<Fetched>,
     /// Its commit index when a damaged leader did not send the database that it needed.
     pub(super) refused_at: Option<u64>,
     /// The database has wrong data that no checksum reveals.
@@ -75,39 +70,15 @@ pub(super) struct Health {
     former: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// Opens a member like a server. `report` receives later damage. If `should_vote` is set, a member that needs a donor runs
-/// without its database unless that opens, as does one of two voters. The second result says so.
-pub(super) fn open(
-    start: &mut Start,
-    report: &Reports,
-    should_vote: bool,
-) -> Result<(Booted, bool), Trouble> {
+/// Opens a member like a server. `report` receives later damage.
+pub(super) fn open(start: &mut Start, report: &Reports) -> Result<Opened, Trouble> {
     let first = report.clone();
     start.options.checksums = Some(DamageHandler::new(move |error| _ = first.set(error.to_string())));
-    match start.open(&mut Journal::open(start.disk.clone(), &start.layout), NOW) {
-        Ok(Opened::Sound(booted)) => Ok((*booted, false)),
-        Ok(Opened::Damaged(recipient)) if should_vote => {
-            drop(recipient);
-            if matches!(start.resume(&mut Journal::open(start.disk.clone(), &start.layout)), Ok(true)) {
-                return open(start, report, false);
-            }
-            match start.open_to_vote() {
-                Ok(Some(booted)) => Ok((booted, true)),
-                _ => open(start, report, false),
-            }
-        }
-        Ok(Opened::Damaged(recipient)) => Err(Trouble::Damaged(Some(recipient))),
-        Err(RepairError::NeedsNewId { .. }) => Err(Trouble::Damaged(None)),
-        Err(RepairError::Boot(error @ BootError::ForeignDatabase { .. })) => {
-            Err(Trouble::Foreign(error.to_string()))
-        }
-        Err(RepairError::Alone { .. }) => match start.open_to_vote() {
-            Ok(Some(booted)) => Ok((booted, true)),
-            Ok(None) => Err(Trouble::Damaged(None)),
-            Err(error) => Err(Trouble::Stopped(format!("start: {error}"))),
-        },
-        Err(error) => Err(Trouble::Stopped(format!("start: {error}"))),
-    }
+    start.open(&mut Journal::open(start.disk.clone(), &start.layout), NOW).map_err(|error| match error {
+        RepairError::NeedsNewId { .. } | RepairError::Alone { .. } => Trouble::Damaged,
+        RepairError::Boot(error @ BootError::ForeignDatabase { .. }) => Trouble::Foreign(error.to_string()),
+        error => Trouble::Stopped(format!("start: {error}")),
+    })
 }
 
 /// The simulation has no limit of repairs, and keeps no damaged files.
@@ -127,11 +98,14 @@ impl World {
         self.queue.plan(self.now + 1 + random.below(self.scenario.damage_us.unwrap_or(0)), Event::Damage);
         let any = random.below(self.slots.len() as u64) as usize;
         let leader = self.leader().filter(|_| random.chance(0.4));
+        if self.scenario.wrong_value && self.slots.iter().any(|place| place.health.has_lost_checksums) {
+            return self.damage_during_divergence(any, &mut random);
+        }
         let (sick, overlaps) = (self.sick_slots(), self.scenario.overlaps);
         let slot =
             if sick.len() > usize::from(overlaps) { *random.pick(&sick) } else { leader.unwrap_or(any) };
         // etcd would neither report its damage nor leave for a repair.
-        let may_damage = match overlaps {
+        let may_damage = match overlaps && !self.scenario.wrong_value {
             true => !self.is_like_etcd(slot) && self.voter_slots().contains(&slot),
             false => self.may_lose(slot),
         };
@@ -181,7 +155,7 @@ impl World {
     }
 
     /// Stops a member for longer than the scrubber of another one needs to find its damage.
-    fn begin_maintenance(&mut self, slot: usize, random: &mut Random) {
+    pub(super) fn begin_maintenance(&mut self, slot: usize, random: &mut Random) {
         if self.slots.iter().all(|place| place.state != State::Down) && self.slots[slot].node.is_some() {
             self.trace.add(self.now, Some(slot), What::Killed);
             self.report_end(slot);
@@ -256,108 +230,11 @@ impl World {
         Ok(journal(&self.slots[slot].disk).record_finding(NOW.seconds, finding, is_pending).into())
     }
 
-    /// Checks that a majority of the other voters has run since the finding of a member that leaves for its repair. Those that
-    /// have left for their own repair do not count.
-    pub(super) fn check_departure(&self, slot: usize, node: &Node) -> Result<(), String> {
-        let found_at = self.slots[slot].health.found_at.ok_or("a member leaves without a finding")?;
-        let newest = self
-            .most_advanced()
-            .filter(|other| other.applier().applied().index > node.applier().applied().index);
-        let cluster = newest.unwrap_or(node).applier().cluster();
-        let has_run = |place: &Slot| {
-            place.node.is_some() || place.health.last_step >= found_at && !place.health.has_left
-        };
-        let others = cluster
-            .voters()
-            .filter(|voter| voter.id != node.id)
-            .filter_map(|voter| self.by_id.get(&voter.id));
-        let running = others.filter(|other| has_run(&self.slots[**other])).count();
-        match cluster.is_majority(running) {
-            true => Ok(()),
-            false => {
-                Err(format!("member {:x} leaves for a repair, and the cluster loses its quorum", node.id))
-            }
-        }
-    }
-
-    /// Handles a start that needs the database of a peer or, without a recipient, a new id.
-    pub(super) fn repair(&mut self, slot: usize, recipient: Option<Box<Recipient>>) -> Result<(), String> {
+    /// Checks a member that cannot start without its peers: it needs their database, or a new id.
+    pub(super) fn check_helpless(&mut self, slot: usize) -> Result<(), String> {
         let pending = journal(&self.slots[slot].disk).pending().cloned();
         pending.map_or(Ok(()), |found| self.expect_damage(slot, found.part, &found.what))?;
-        let has_waited = std::mem::take(&mut self.slots[slot].health.lacks_donor);
-        if !has_waited {
-            self.check_way_out(slot)?;
-        }
-        let Some(recipient) = recipient else {
-            self.trace.add(self.now, Some(slot), What::Damaged);
-            self.slots[slot].state = State::Lost;
-            return Ok(());
-        };
-        let mut search = DonorSearch::new(Some(recipient.identity()), Duration::ZERO);
-        let urls = search.begin_round(&(0..self.slots.len() as u64).map(url).collect());
-        let answers = urls.into_iter().map(|url| (url.clone(), self.probe(slot, &url))).collect();
-        let Plan::Fetch { donor, .. } = search.end_round(Duration::ZERO, answers) else {
-            (self.slots[slot].state, self.slots[slot].health.lacks_donor) = (State::Down, true);
-            self.slots[slot].health.should_vote = has_waited && search.should_vote(Duration::ZERO);
-            self.queue.plan(self.now + 500_000, Event::Start(slot));
-            return Ok(());
-        };
-        let cluster = self.most_advanced().expect("the donor runs").applier().cluster();
-        if !cluster.is_majority(
-            cluster.voters().filter(|voter| self.nodes().any(|node| node.id == voter.id)).count(),
-        ) {
-            return Err(format!("member {:x} is repaired without a sound majority", self.slots[slot].id));
-        }
-        self.fetch(slot, recipient, self.by_id[&donor])
-    }
-
-    fn fetch(&mut self, slot: usize, mut recipient: Box<Recipient>, donor: usize) -> Result<(), String> {
-        let mut database = None;
-        self.with_node(donor, None, |world, node| {
-            if node.supervisor.may_donate(node.applier().store().is_verified()).is_ok() {
-                node.consensus.keep_entries_for(world.slots[slot].id, 30);
-                database = node.database()?;
-            }
-            Ok(())
-        })?;
-        let (disk, (snapshot, bytes)) = (self.slots[slot].disk.clone(), database.unwrap_or_default());
-        let mut random = Random::of(self.scenario.seed, "fetch", self.steps);
-        if self.faulty(Fault::PowerCut) && random.chance(0.5) {
-            disk.crash_at(disk.changes() + 1 + random.below(30));
-        }
-        let before = hard_state(&disk);
-        let mut install = || -> Result<(), RepairError> {
-            let boot_error = BootError::from;
-            let mut receiver = recipient.receive(bytes.len() as u64, Now { free: 100 << 20, ..NOW })?;
-            receiver.write(&bytes).map_err(boot_error)?;
-            receiver.finish(bytes.len() as u64).map_err(boot_error)?;
-            recipient.install(&mut journal(&disk))
-        };
-        let installed = if bytes.is_empty() { Err(RepairError::Unfit(String::new())) } else { install() };
-        drop(recipient);
-        match installed {
-            Ok(()) => {
-                self.trace.add(self.now, Some(slot), What::Repair("fetched a database"));
-                let health = &mut self.slots[slot].health;
-                (health.has_bad_database, health.divergence) = (false, None);
-                let (after, applied) = (hard_state(&disk), snapshot.metadata.index);
-                // etcd cannot start with a database that is ahead of its log.
-                if let Some(after) = after.filter(|after| after.commit < applied) {
-                    return Err(format!("a repair leaves a database at {applied} with {after:?}"));
-                }
-                if let (Some(before), Some(after)) = (before, after)
-                    && (after.term < before.term || after.term == before.term && after.vote != before.vote)
-                {
-                    return Err(format!("a repair has changed {before:?} to {after:?}"));
-                }
-            }
-            Err(RepairError::Unfit(_)) => {}
-            // No run combines damaged files with members that differ.
-            Err(error @ RepairError::Disputed(_)) => return Err(error.to_string()),
-            Err(error) => return self.stopped(slot, &error.to_string(), true),
-        }
-        self.take_down(slot);
-        Ok(())
+        self.check_way_out(slot)
     }
 
     /// Checks a member that has started.
@@ -367,15 +244,17 @@ impl World {
         if last < kept && place.health.has_bad_log {
             return Err(format!("member {:x} runs with a log up to {last}, but had {kept}", node.id).into());
         }
-        (place.health.has_bad_end, place.health.found_at) = (false, None);
-        (place.health.has_left, place.health.lacks_donor, place.health.should_vote) = (false, false, false);
-        if node.applier().applied().index == 0 {
+        (place.health.has_bad_end, place.health.found_at, place.health.has_left) = (false, None, false);
+        if node.applier().applied().index == 0 && !node.is_stalled() {
             // A lost write of a new file cannot bring back the pages of its predecessor.
             place.health.former.remove(&layout().db);
         }
         let events = journal(&place.disk).events().to_vec();
         if let Some(last) = events.last().filter(|last| last.remedy == Some(Remedy::DroppedEntries)) {
             self.expect_damage(slot, Part::Log, &last.what)?;
+        }
+        if node.is_stalled() {
+            self.check_helpless(slot)?;
         }
         Ok(())
     }
@@ -529,13 +408,4 @@ pub(super) fn flip_differences(disk: &SimDisk, path: &Path, before: &[u8], after
 fn file_name(path: &Path) -> &'static str {
     let endings = [".wal", ".snap", "db", "log-end", "repairs"];
     endings.into_iter().find(|ending| path.to_string_lossy().ends_with(ending)).unwrap_or("the checkpoint")
-}
-
-/// Reads term and vote from a copy of the log.
-fn hard_state(disk: &SimDisk) -> Option<HardState> {
-    let (copy, wal) = (disk.fork(0).ok().filter(|_| !disk.is_crashed())?, layout().wal);
-    let copy: Arc<dyn Disk> = Arc::new(copy);
-    let mark = newest_snapshot(&copy, &wal).ok()?;
-    let log = Wal::open_at(copy, &wal, mark.id(), Options::default().prepare(Prepare::OnDemand)).ok()?;
-    Some(log.read_all().ok()?.1.hard_state)
 }

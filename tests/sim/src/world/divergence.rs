@@ -1,5 +1,5 @@
 //! Members that take over a directory of etcd with a wrong value or role, which no checksum reveals. Some runs with `--damage`
-//! have this fault and no other one. In some of them, two members have the same wrong value, as after a copy.
+//! have this fault. In some of them, two members have the same wrong value, as after a copy. In some, a database also gets damage.
 //!
 //! The checks: after the majority has answered with another state, a member without checksums serves no keys. That holds with
 //! and without `--corrupt-check-time`. A member with the right data never gives it up.
@@ -75,6 +75,31 @@ impl World {
         self.slots[slot].health.has_corrupt_check = random.chance(0.7);
     }
 
+    /// Flips a bit in a current value of one member, right or wrong, while members differ.
+    pub(super) fn damage_during_divergence(&mut self, slot: usize, random: &mut Random) {
+        if !self.scenario.overlaps || !self.sick_slots().is_empty() || self.is_like_etcd(slot) {
+            return;
+        }
+        let (place, path) = (&mut self.slots[slot], layout().db);
+        let Some(store) = place.node.as_ref().map(|node| node.applier().store()) else { return };
+        // Damage before the checksums would be one more difference.
+        let values = values_at(store, 0).filter(|it| !it.is_empty() && store.is_verified());
+        let Some(values) = values else { return };
+        store.commit().expect("this run has no other faults");
+        let before = place.disk.read(&path).expect("the file has just been written");
+        flip_differences(
+            &place.disk,
+            &path,
+            &before,
+            &with_first_byte(&before, &random.pick(&values)[..], b'w'),
+        );
+        place.health.has_bad_database = true;
+        self.trace.add(self.now, Some(slot), What::Spoiled("flipped bits", "db"));
+        if random.chance(0.3) {
+            self.take_down(slot);
+        }
+    }
+
     /// Stops a member, and commits to its database, which removes the checksums.
     fn edit_like_etcd(&mut self, slot: usize, what: &'static str, edit: impl FnOnce(&mut RecordEditor)) {
         let store = self.slots[slot].node.as_ref().expect("all members run").applier().store();
@@ -93,10 +118,7 @@ impl World {
         self.edit_like_etcd(slot, "a wrong value without checksums", |_| ());
         let (place, path) = (&mut self.slots[slot], layout().db);
         let before = place.disk.read(&path).expect("the file has just been written");
-        let mut after = before.clone();
-        let copies = before.windows(value.len()).enumerate().filter(|(_, window)| *window == value);
-        copies.for_each(|(start, _)| after[start] = b'V');
-        flip_differences(&place.disk, &path, &before, &after);
+        flip_differences(&place.disk, &path, &before, &with_first_byte(&before, value, b'V'));
         place.health.divergence = Divergence::of(Kind::Value);
     }
 
@@ -148,44 +170,58 @@ impl World {
         let (place, wrong) =
             (&self.slots[slot], self.slots.iter().filter(|place| place.health.divergence.is_some()));
         match place.health.divergence {
+            _ if is_pending => Err(format!("member {:x} gives up its database after a vote", place.id)),
             Some(_) => Ok(()),
-            None if is_pending => Err(format!("member {:x} gives up the only right database", place.id)),
             None if place.health.has_lost_checksums && wrong.count() == 2 => Ok(()),
             None => Err(format!("member {:x} refuses keys, although its data is right", place.id)),
         }
     }
 
-    /// Does the work of the operator: restarts a member, without its database if that is wrong. Its log has all entries,
-    /// unless it was restored.
+    /// Does the work of the operator: restarts a member, without its database if that is wrong or damaged. Its log has all
+    /// entries, unless it was restored.
     pub(super) fn end_divergence(&mut self, slot: usize) {
-        if !self.slots[slot].health.has_lost_checksums {
+        let health = &self.slots[slot].health;
+        if !(health.has_lost_checksums || self.scenario.wrong_value && health.has_bad_database) {
             return;
         }
         if self.slots[slot].node.is_some() {
             self.take_down(slot);
         }
         let place = &mut self.slots[slot];
-        if let Some(Divergence { kind, .. }) = place.health.divergence.take() {
-            place.health.has_bad_database = kind == Kind::Snapshot;
-            place.disk.remove_file(&layout().db).expect("this run has no other faults");
+        let kind = place.health.divergence.take().map(|it| it.kind);
+        if kind.is_some() || place.health.has_bad_database {
+            place.health.has_bad_database |= kind == Some(Kind::Snapshot);
+            // A repair may have moved the first, and may wait with the second.
+            for path in
+                [layout().db, layout().fetched()].iter().filter(|it| place.disk.exists(it).unwrap_or(false))
+            {
+                place.disk.remove_file(path).expect("this run has no other faults");
+            }
         }
     }
 }
 
+/// The file `bytes` with another first byte in each copy of `value`.
+fn with_first_byte(bytes: &[u8], value: &[u8], first: u8) -> Vec<u8> {
+    let mut changed = bytes.to_vec();
+    let copies = bytes.windows(value.len()).enumerate().filter(|(_, window)| *window == value);
+    copies.for_each(|(start, _)| changed[start] = first);
+    changed
+}
+
+/// The unique beginnings of the clients' values at a revision; 0 = the current one.
+fn values_at(store: &Store, revision: i64) -> Option<Vec<Vec<u8>>> {
+    let options = RangeOptions { revision, ..RangeOptions::default() };
+    let rows = store.read().range(KeyRange::ALL, &options).ok()?.rows;
+    let beginning = |value: &[u8]| Some(value[..=value.iter().position(|byte| *byte == b'-')?].to_vec());
+    let pairs = rows.iter().filter_map(|row| KeyValue::decode(row).ok());
+    Some(
+        pairs.filter(|pair| pair.value.starts_with(b"v")).filter_map(|pair| beginning(&pair.value)).collect(),
+    )
+}
+
 /// The unique beginning of a client's value that only an old revision has.
 fn superseded_value(store: &Store) -> Option<Vec<u8>> {
-    let values = |revision| -> Option<Vec<Vec<u8>>> {
-        let options = RangeOptions { revision, ..RangeOptions::default() };
-        let rows = store.read().range(KeyRange::ALL, &options).ok()?.rows;
-        let beginning = |value: &[u8]| Some(value[..=value.iter().position(|byte| *byte == b'-')?].to_vec());
-        let pairs = rows.iter().filter_map(|row| KeyValue::decode(row).ok());
-        Some(
-            pairs
-                .filter(|pair| pair.value.starts_with(b"v"))
-                .filter_map(|pair| beginning(&pair.value))
-                .collect(),
-        )
-    };
-    let current = values(0)?;
-    values(store.revision() / 2)?.into_iter().find(|value| !current.contains(value))
+    let current = values_at(store, 0)?;
+    values_at(store, store.revision() / 2)?.into_iter().find(|value| !current.contains(value))
 }

@@ -42,15 +42,10 @@ impl World {
         self.quorum().is_some_and(|(voters, _)| count > voters.len() / 2)
     }
 
-    /// Number of voters that can start.
-    fn able_voters(&self) -> usize {
-        self.voter_slots().into_iter().filter(|slot| !self.slots[*slot].health.lacks_donor).count()
-    }
-
     /// Whether damaged members must stay as they are, because they have no donor, or the cluster can spare none of them.
     pub(super) fn is_impaired(&self) -> bool {
         let sound = self.sound_voters().len();
-        let may_repair = sound > 0 && self.is_majority(self.able_voters().min(self.voter_slots().len() - 1));
+        let may_repair = sound > 0 && self.is_majority(self.voter_slots().len() - 1);
         !self.is_majority(sound) && !may_repair
     }
 
@@ -62,7 +57,7 @@ impl World {
         };
         let writer =
             self.sound_voters().first().copied().or(self.voter_slots().into_iter().find(has_damaged_rows));
-        let Some(slot) = writer.filter(|_| self.is_majority(self.able_voters())) else {
+        let Some(slot) = writer.filter(|_| self.is_majority(self.voter_slots().len())) else {
             return Ok(Some(Outcome::NoQuorum));
         };
         let (last, finish) = (self.ledger.last_index(), self.finish.as_mut().expect("the faults have ended"));
@@ -98,11 +93,11 @@ impl World {
             is_forced: true,
         };
         let obstacle = match start.open(&mut journal(&disk), NOW) {
-            Ok(Opened::Sound(booted)) => match self.ledger.check_state(place.id, &booted.applier) {
+            Ok(Opened { booted, stall: None }) => match self.ledger.check_state(place.id, &booted.applier) {
                 Err(what) if !what.contains(UNREADABLE) => what,
                 _ => return Ok(()),
             },
-            Ok(Opened::Damaged(_)) => "it waits for its peers".to_owned(),
+            Ok(_) => "it waits for its peers".to_owned(),
             Err(RepairError::Alone { .. } | RepairError::LogLost { .. }) => return Ok(()),
             Err(error) => error.to_string(),
         };

@@ -282,7 +282,11 @@ impl World {
     fn bars_the_others(&self, node: &Node, newest: &Node) -> bool {
         let is_voter = |cluster: &Cluster, id| cluster.voters().any(|voter| voter.id == id);
         let voters: Vec<u64> = newest.applier().cluster().voters().map(|member| member.id).collect();
-        let others = voters.iter().filter(|id| **id != node.id && !self.is_gone(**id)).count();
+        // A member that has lost its database and its snapshot file may reject the candidates too.
+        let knows_none =
+            |id: u64| self.nodes().any(|it| it.id == id && it.applier().cluster().members().next().is_none());
+        let others =
+            voters.iter().filter(|id| **id != node.id && !self.is_gone(**id) && !knows_none(**id)).count();
         self.leader().is_none()
             && voters.contains(&node.id)
             && !is_voter(node.applier().cluster(), node.id)

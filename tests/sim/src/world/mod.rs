@@ -12,7 +12,7 @@
 //! - `supervisor`: executes the decisions of the members' supervisors.
 //! - `machines`: lists and disks of a run with `--auto-join`; `rounds`: its requests for descriptors.
 //! - `rollback`: disks of such a run that return to an earlier state; `forks`: runs with two histories.
-//! - `damage`: damaged files and their repair, in a run with `--damage`; `divergence`: wrong data without checksums;
+//! - `damage`: damaged files, in a run with `--damage`; `repair`: downloads and swaps; `divergence`: wrong data without checksums;
 //!   `restored`: members that start from different snapshots; `impaired`: clusters with too few sound voters for a repair.
 //! - `finish`: inspections and the end of a run.
 
@@ -30,6 +30,7 @@ mod machines;
 mod network;
 mod node;
 mod queue;
+mod repair;
 mod restored;
 mod rollback;
 mod rounds;
@@ -380,6 +381,7 @@ impl World {
             })?,
             Event::Deliver(message) => self.deliver(message)?,
             Event::Database(message, bytes) => self.deliver_database(message, &bytes)?,
+            Event::Donate(request) => self.donate(request)?,
             Event::Start(slot) => self.start(slot)?,
             Event::Client(_) if self.scenario.forks => self.write_to_forks()?,
             Event::Client(client) => self.client_turn(client),
@@ -443,7 +445,7 @@ impl World {
             Ok(()) if self.slots[slot].state == State::Up => self.slots[slot].node = Some(node),
             Ok(()) => {}
             Err(Trouble::Broken(what)) => return Err(what),
-            Err(Trouble::Damaged(_) | Trouble::Foreign(_)) => unreachable!("only a start ends so"),
+            Err(Trouble::Damaged | Trouble::Foreign(_)) => unreachable!("only a start ends so"),
             Err(Trouble::Stopped(what)) => {
                 drop(node);
                 return self.stopped(slot, &what, false);
@@ -507,6 +509,7 @@ impl World {
         self.starts += 1;
         let start = self.starts;
         self.upgrade(slot);
+        let swap = self.before_swap(slot);
         let place = &self.slots[slot];
         let with = StartWith {
             scenario: &self.scenario,
@@ -516,7 +519,6 @@ impl World {
             seed: mix(self.scenario.seed ^ mix(start)),
             clock: Clock::new(self.now, place.rate),
             supervisor: self.supervisor_config(slot),
-            should_vote: place.health.should_vote,
         };
         let node = match Node::start(&with) {
             Ok(node) => node,
@@ -526,8 +528,13 @@ impl World {
                 return self.stopped(slot, &why, true);
             }
             Err(Trouble::Stopped(why)) => return self.stopped(slot, &why, true),
-            Err(Trouble::Damaged(recipient)) => return self.repair(slot, recipient),
+            Err(Trouble::Damaged) => {
+                self.trace.add(self.now, Some(slot), What::Damaged);
+                self.slots[slot].state = State::Lost;
+                return self.check_helpless(slot);
+            }
         };
+        swap.map_or(Ok(()), |before| self.check_swap(slot, before))?;
         if !self.finish_start(slot, &node)? {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 //! This module contains the state of one process and the operations that need no access to the world.
 //! Scheduling, network and checks are elsewhere.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use stanchion_replica::consensus::{
     AppendWork, ApplyWork, Confirmation, Consensus, ConsensusConfig, Report, Truncation, TruncationPolicy,
 };
 use stanchion_replica::member::{DatabaseFiles, LogWriter, Retention, StateMachine};
-use stanchion_replica::repair::{Journal, LogEnd, Recipient, Start};
+use stanchion_replica::repair::{Journal, LogEnd, Opened, Recipient, Start};
 use stanchion_replica::snapshot::{Incoming, mark_damaged, of_image};
 use stanchion_replica::supervisor::{self, Damage, Duty, Finding, Memory, Supervisor};
 use stanchion_wal::{Options, Prepare};
@@ -44,8 +44,8 @@ pub(crate) enum Trouble {
     Stopped(String),
     /// A check failed.
     Broken(String),
-    /// The member cannot start without the database of a peer or, without a recipient, a new id.
-    Damaged(Option<Box<Recipient>>),
+    /// The member cannot start with its id.
+    Damaged,
     /// The member refuses a database that contradicts its log. Without checksums, damage can look like this.
     Foreign(String),
 }
@@ -116,6 +116,10 @@ pub(crate) struct Node {
     pub(crate) log: LogWriter,
     pub(crate) files: DatabaseFiles,
     pub(crate) supervisor: Supervisor,
+    /// Set in runs with damage.
+    pub(crate) recipient: Option<Recipient>,
+    /// The URLs that have not answered their last probes.
+    pub(crate) silent: BTreeSet<String>,
     reports: damage::Reports,
     /// The supervisor has findings or a leader that no tick has seen.
     pub(crate) needs_tick: bool,
@@ -167,8 +171,6 @@ pub(crate) struct StartWith<'a> {
     pub(crate) seed: u64,
     pub(crate) clock: Clock,
     pub(crate) supervisor: supervisor::Config,
-    /// The member starts even if its database does not open.
-    pub(crate) should_vote: bool,
 }
 
 impl Node {
@@ -186,7 +188,7 @@ impl Node {
             StoreSettings::from(StoreOptions { restore_threads: 1, checkpoint, ..StoreOptions::default() })
                 .with_checkpoint_sizes(CheckpointSizes::SMALL);
         let reports = damage::Reports::default();
-        let mut lacks_database = false;
+        let (mut settings, mut recipient, mut finding) = (with.supervisor.clone(), None, None);
         let (booted, options, end) = if scenario.damage_us.is_none() {
             (
                 or_stop!(boot(disk.clone(), &layout, config, &options, wal, with.bootstrap), "start"),
@@ -204,8 +206,9 @@ impl Node {
                 repairs_per_day: usize::MAX,
                 is_forced: false,
             };
-            let booted;
-            (booted, lacks_database) = damage::open(&mut start, &reports, with.should_vote)?;
+            let Opened { booted, stall } = damage::open(&mut start, &reports)?;
+            settings.known_urls = start.known_urls(&booted, &damage::journal(with.disk));
+            (recipient, finding) = (Some(Recipient::new(start.clone(), &booted)), stall);
             let end = or_stop!(LogEnd::open(&*disk, &layout, &booted.wal), "start");
             (booted, start.options, Some(end))
         };
@@ -236,12 +239,11 @@ impl Node {
         let memory = scenario.damage_us.map_or_else(Memory::default, |_| {
             Memory::of(&Journal::open(disk.clone(), &layout), begins_empty)
         });
-        let mut supervisor =
-            Supervisor::new(Duration::ZERO, booted.identity, with.supervisor.clone(), memory);
+        let mut supervisor = Supervisor::new(Duration::ZERO, booted.identity, settings, memory);
         // Simulated members have no client URLs to publish.
         supervisor.handle_published();
-        if lacks_database {
-            supervisor.handle_damage(Finding::new(Damage::Stalled, "the database does not open"));
+        if let Some(finding) = finding {
+            supervisor.handle_damage(finding);
         }
         Ok(Node {
             id,
@@ -255,6 +257,8 @@ impl Node {
             machine: StateMachine::new(booted.applier, id, election_ms(&scenario)),
             log: LogWriter::new(disk.clone(), booted.wal, booted.snapshots.clone(), retention).with_end(end),
             supervisor,
+            recipient,
+            silent: BTreeSet::new(),
             reports,
             needs_tick: true,
             barriers: BTreeMap::new(),
@@ -341,8 +345,7 @@ impl Node {
 
     /// Number of unapplied membership changes. At a stalled member, only those count that lead to other voters.
     pub(crate) fn unapplied_changes(&self) -> usize {
-        let mut voters: std::collections::BTreeSet<u64> =
-            self.applier().cluster().voters().map(|voter| voter.id).collect();
+        let mut voters: BTreeSet<u64> = self.applier().cluster().voters().map(|voter| voter.id).collect();
         let mut changes_voters = |entry: &Entry| {
             let change = ConfChange::decode(entry.data.clone()).expect("members propose valid changes");
             match change.change_type {

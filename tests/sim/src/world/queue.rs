@@ -6,6 +6,7 @@ use stanchion_raft::Message;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::supervisor::{Duty, Outcome, PeerReport};
 
+use super::repair::{Download, Request};
 use super::rounds::Phase;
 
 /// Scheduled event. Events of a member carry the number of its process start and are ignored after a restart.
@@ -17,6 +18,8 @@ pub(crate) enum Event {
     Deliver(Message),
     /// A database arrives with the raft message that announces it.
     Database(Message, Vec<u8>),
+    /// The request of a damaged member arrives at its donor.
+    Donate(Request),
     /// A stopped member starts.
     Start(usize),
     /// A client starts its next operation.
@@ -95,6 +98,8 @@ pub(crate) enum Work {
     },
     /// A job of the supervisor ends.
     Ended(Duty, Outcome),
+    /// The download of a donor's database ends.
+    Downloaded(Box<Download>),
     /// The answer to a probe of this URL arrives.
     Probed(String, Option<Box<PeerReport>>),
     /// The transfer of a database to this member ended; the flag tells whether it was delivered.

@@ -50,6 +50,7 @@ impl World {
             Work::Notify => self.notify(slot, node),
             Work::Barrier { read, is_confirmed } => self.end_barrier(slot, node, read, is_confirmed),
             Work::Ended(duty, outcome) => self.end_job(slot, node, duty, outcome),
+            Work::Downloaded(download) => self.end_download(slot, node, *download),
             Work::Probed(url, report) => self.end_probe(slot, node, &url, report.map(|report| *report)),
             Work::Commit | Work::Leases if node.is_stalled() => Ok(()),
             Work::Truncate if node.supervisor.keeps_log() => Ok(()),

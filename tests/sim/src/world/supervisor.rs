@@ -87,6 +87,8 @@ impl World {
         url: &str,
         report: Option<PeerReport>,
     ) -> Result<(), Trouble> {
+        node.silent.retain(|other| other != url);
+        node.silent.extend(report.is_none().then(|| url.to_owned()));
         node.supervisor.handle_report(node.time(self.now), &self.local(slot, node), url, report);
         self.execute(slot, node)
     }
@@ -207,6 +209,14 @@ impl World {
                 }
                 self.record(slot, &finding, is_pending)?
             }
+            Job::Fetch { url, .. } => {
+                self.request_database(slot, node, url);
+                return Ok(None);
+            }
+            Job::DiscardCopy => {
+                self.trace.add(self.now, Some(slot), What::Repair("discards a copy"));
+                node.recipient.as_ref().expect("only runs with damage fetch").discard()
+            }
             Job::Scrub => self.scrub(slot, node)?,
             Job::Hash => Outcome::of_hashing(&store),
             Job::AskHashes { .. } => unreachable!("no run lasts until the first check of a leader"),
@@ -260,6 +270,7 @@ impl World {
                 self.trace.add(self.now, Some(slot), What::Removed);
                 self.slots[slot].state = State::Removed;
             }
+            Exit::Forbidden(_) => unreachable!("the simulation has no limit of repairs"),
             Exit::Failed(what) => or_stop!(Err::<(), _>(what), "damage"),
         }
         Ok(())

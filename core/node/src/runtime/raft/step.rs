@@ -206,9 +206,6 @@ impl RaftLoop {
                 }
             }
             ToRaft::SnapshotSent { member_id, delivered } => raft.handle_snapshot_sent(member_id, delivered),
-            ToRaft::Repairing(member_id, time) => {
-                raft.keep_entries_for(member_id, time.div_duration_f64(self.config.tick) as u32);
-            }
             ToRaft::Truncate(done) => {
                 raft.truncate_now();
                 self.truncations.push(done);

@@ -15,7 +15,6 @@ use stanchion_member::Answer;
 use stanchion_member::condition::{self, Condition, Disk};
 use stanchion_observe::metrics::Metrics;
 use stanchion_replica::membership::Cluster;
-use stanchion_replica::space::disk::has_room_to_donate;
 use stanchion_replica::supervisor::{Database, Latencies, Local};
 use stanchion_replica::version::Version;
 
@@ -77,17 +76,7 @@ impl Reports {
         let pending = timers.entry.pending(now).max(timers.snapshot_writes.longest());
         let database = timers.database.lock().latency(now).with_pending(pending);
         let links = timers.links.lock().latencies(now, self.config.peers.ping_interval(), cluster);
-        let (store, free) = (self.shared.store.now(), self.disk.free_for_database());
-        let lacks_room_to_donate =
-            free.is_some_and(|free| !has_room_to_donate(free, store.size(), store.size_in_use()));
-        Latencies {
-            log,
-            database,
-            links,
-            is_donating: self.peers.is_donating(),
-            lacks_room_to_donate,
-            ..Latencies::default()
-        }
+        Latencies { log, database, links, ..Latencies::default() }
     }
 
     /// The condition at this moment.

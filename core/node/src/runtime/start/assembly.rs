@@ -35,7 +35,7 @@ use crate::unix_ms;
 
 /// Starts a member on an open data directory. Also returns its term at the start.
 pub(crate) fn assemble(
-    Opened { booted, files, supervision }: Opened,
+    Opened { booted, files, supervision, .. }: Opened,
     config: &Arc<RuntimeConfig>,
     metrics: &Arc<Metrics>,
 ) -> Result<(Arc<Handle>, Threads, u64), StartError> {

@@ -15,9 +15,6 @@ pub enum StartError {
     /// The data directory is damaged, and the member cannot repair it.
     #[error(transparent)]
     Repair(#[from] RepairError),
-    /// The damaged member has been removed from its cluster.
-    #[error("the member was removed from its cluster")]
-    Removed,
     /// The WAL cannot be written.
     #[error(transparent)]
     Wal(#[from] stanchion_wal::Error),

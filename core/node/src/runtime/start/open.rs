@@ -10,28 +10,28 @@ use stanchion_replica::boot::{Booted, Layout};
 use stanchion_replica::force::{check_not_interrupted, force_new_cluster};
 use stanchion_replica::member::DatabaseFiles;
 use stanchion_replica::membership::auto::delete_agreements;
-use stanchion_replica::repair::{Journal, Start};
+use stanchion_replica::repair::{self, Journal, Now, Recipient, Start};
 use stanchion_replica::version::Version;
 
-use crate::millis;
 use crate::runtime::checkpoints;
 use crate::runtime::config::RuntimeConfig;
 use crate::runtime::directories::GuardedDisk;
 use crate::runtime::disk_space;
 use crate::runtime::start::error::StartError;
-use crate::runtime::start::repair;
 use crate::runtime::supervisor;
 use crate::shared::{SharedJournal, Supervision, own_version};
+use crate::{millis, unix_ms};
 
 /// An open data directory.
 pub(crate) struct Opened {
     pub(crate) booted: Booted,
     pub(crate) files: DatabaseFiles,
     pub(crate) supervision: Arc<Supervision>,
+    pub(crate) recipient: Arc<Recipient>,
 }
 
 /// Recovers or repairs the log and the store, or creates them. Logs the findings of the recovery.
-pub(crate) async fn open(
+pub(crate) fn open(
     disk: Arc<dyn Disk>,
     config: &RuntimeConfig,
     metrics: &Arc<Metrics>,
@@ -69,8 +69,10 @@ pub(crate) async fn open(
         repairs_per_day: config.repairs_per_day,
         is_forced: config.force_new_cluster,
     };
-    let (mut booted, finding) = repair::open_repaired(&start, config, &supervision).await?;
-    if finding.is_none()
+    let now = Now { seconds: unix_ms() / 1000, free: disk_space::free(&layout.snap).unwrap_or(u64::MAX) };
+    let repair::Opened { mut booted, stall } =
+        supervision.journal.change(|journal| start.open(journal, now))?;
+    if stall.is_none()
         && !booted.applier.store().is_verified()
         && disk.exists(&layout.log_end).unwrap_or(false)
     {
@@ -121,10 +123,11 @@ pub(crate) async fn open(
         let gone: Vec<String> = gone.iter().map(|id| format!("{id:x}")).collect();
         tracing::warn!(removed = gone.join(","), "forcing restart member: this member goes on alone");
     }
-    supervisor::create(&supervision, &booted, finding, config, &layout);
+    supervisor::create(&supervision, &start, &booted, stall, config);
     store_options.options.restore_threads = restore_threads();
+    let recipient = Arc::new(Recipient::new(Start { options: store_options.clone(), ..start }, &booted));
     let files = DatabaseFiles { disk, layout, options: store_options, snapshots: booted.snapshots.clone() };
-    Ok(Opened { booted, files, supervision })
+    Ok(Opened { booted, files, supervision, recipient })
 }
 
 /// Number of threads that read a received database. Half of the processors stay free, because the member

@@ -11,19 +11,25 @@ use stanchion_mvcc::schema;
 use stanchion_peer::Asker;
 use stanchion_replica::member::OwnRequest;
 use stanchion_replica::membership::Change;
+use stanchion_replica::repair::Recipient;
 use stanchion_replica::supervisor::{Finding, Job, Outcome};
 use stanchion_replica::version::Version;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::Scrubber;
+use super::{Scrubber, download};
 use crate::inboxes::{ToCommitter, ToRaft};
 use crate::peers::{add_memberships, ask_descriptors, ask_hashes, ask_states, others};
 use crate::runtime::requests::handle::Handle;
 use crate::shared::Shared;
 use crate::unix_ms;
 
-pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job) -> Outcome {
+pub(super) async fn run(
+    member: &Arc<Handle>,
+    scrubber: Arc<Scrubber>,
+    recipient: Arc<Recipient>,
+    job: Job,
+) -> Outcome {
     let (shared, asker) = (member.shared.clone(), member.peers.asker());
     match job {
         Job::Barrier(limit) => within(limit, member.proposer.barrier()).await.into(),
@@ -50,6 +56,8 @@ pub(super) async fn run(member: &Arc<Handle>, scrubber: Arc<Scrubber>, job: Job)
             })
             .await
         }
+        Job::Fetch { donor, url } => download::fetch(member, recipient, donor, &url).await,
+        Job::DiscardCopy => on_disk(move || recipient.discard()).await,
         Job::Scrub => on_disk(move || scrubber.pass()).await,
         Job::Hash => on_disk(move || Outcome::of_hashing(&shared.store.now())).await,
         Job::AskHashes { revision, limit } => {
@@ -92,7 +100,7 @@ async fn within<T>(limit: Duration, wait: impl Future<Output = Result<T, RpcErro
 }
 
 /// Runs a job on a thread that may wait for the disk.
-async fn on_disk(job: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
+pub(super) async fn on_disk(job: impl FnOnce() -> Outcome + Send + 'static) -> Outcome {
     tokio::task::spawn_blocking(job).await.unwrap_or_else(|error| match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(cancelled) => Outcome::Failed(cancelled.to_string()),

@@ -1,6 +1,7 @@
 //! The task that drives the supervisor of `stanchion_replica`. It passes observations on and executes actions. It decides
 //! nothing.
 
+mod download;
 mod jobs;
 mod scrubber;
 #[cfg(test)]
@@ -11,7 +12,8 @@ use std::time::{Duration, Instant};
 
 use stanchion_member::condition::Sickness;
 use stanchion_member::refusal;
-use stanchion_replica::boot::{Booted, Layout};
+use stanchion_replica::boot::Booted;
+use stanchion_replica::repair::{Recipient, Start};
 use stanchion_replica::supervisor::{
     Action, Condition, Config, Duty, Exit, Finding, Local, Memory, Outcome, PeerReport, Phase, Supervisor,
 };
@@ -31,15 +33,15 @@ const WAYS_OUT: &str = "run `stanchion util recover --data-dir DIR`, with --from
 /// Creates the supervisor of a member that has opened its files. `finding` is the damage that the start has not repaired.
 pub(crate) fn create(
     supervision: &Supervision,
+    start: &Start,
     booted: &Booted,
     finding: Option<Finding>,
     config: &RuntimeConfig,
-    layout: &Layout,
 ) {
     let memory = supervision.journal.change(|journal| Memory::of(journal, booted.begins_empty()));
     let is_alone = booted.committed_members().voters().map(|voter| voter.id).eq([booted.identity.member_id]);
     let alone_at = if is_alone { booted.start.hard_state.commit } else { 0 };
-    let memory = Memory { has_disk_alarm: layout.disk_full.exists(), alone_at, ..memory };
+    let memory = Memory { has_disk_alarm: start.layout.disk_full.exists(), alone_at, ..memory };
     let config = Config {
         election_timeout: config.peers.election,
         request_timeout: config.request_timeout,
@@ -57,6 +59,7 @@ pub(crate) fn create(
         max_request_bytes: config.max_request_bytes as u64,
         avoids_sick_members: config.peers.avoids_sick_members,
         membership: config.reconciler.as_ref().map(|reconciler| reconciler.settings.clone()),
+        known_urls: supervision.journal.change(|journal| start.known_urls(booted, journal)),
     };
     supervision.begin(Supervisor::new(supervision.now(), booted.identity, config, memory));
     if let Some(finding) = finding {
@@ -65,9 +68,9 @@ pub(crate) fn create(
 }
 
 /// Runs the first tick, and starts the task. Dropping the result ends the task and its jobs.
-pub(crate) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>) -> JoinSet<()> {
+pub(crate) fn start(member: Arc<Handle>, scrubber: Arc<Scrubber>, recipient: Arc<Recipient>) -> JoinSet<()> {
     let waits = Waits::new(member.shared.metrics.clone());
-    let mut driver = Driver { member, scrubber, waits, running: JoinSet::new() };
+    let mut driver = Driver { member, scrubber, recipient, waits, running: JoinSet::new() };
     // The peer port needs the descriptor before it opens.
     driver.turn(None);
     let mut task = JoinSet::new();
@@ -84,6 +87,7 @@ enum Ended {
 struct Driver {
     member: Arc<Handle>,
     scrubber: Arc<Scrubber>,
+    recipient: Arc<Recipient>,
     waits: Waits,
     running: JoinSet<Ended>,
 }
@@ -144,8 +148,10 @@ impl Driver {
         let (member, shared) = (self.member.clone(), &self.member.shared);
         match action {
             Action::Run(duty, job) => {
-                let scrubber = self.scrubber.clone();
-                self.running.spawn(async move { Ended::Job(duty, jobs::run(&member, scrubber, job).await) });
+                let (scrubber, recipient) = (self.scrubber.clone(), self.recipient.clone());
+                self.running.spawn(async move {
+                    Ended::Job(duty, jobs::run(&member, scrubber, recipient, job).await)
+                });
             }
             Action::Probe(url) => {
                 let asker = member.peers.asker().within(member.config.request_timeout);
@@ -163,6 +169,7 @@ impl Driver {
             Action::RememberDiskAlarm(is_raised) => member.disk.remember_alarm(is_raised),
             Action::Exit(Exit::Repair(part)) => _ = shared.supervision.repair.send_replace(Some(part)),
             Action::Exit(Exit::Removed) => _ = shared.removed.send_replace(true),
+            Action::Exit(Exit::Forbidden(what)) => shared.fail(Fatal::new("the database is damaged", what)),
             Action::Exit(Exit::Failed(what)) => {
                 shared.fail(Fatal::new("the database is damaged", format!("{what}; {WAYS_OUT}")))
             }

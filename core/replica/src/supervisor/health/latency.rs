@@ -23,10 +23,6 @@ pub struct Latencies {
     pub has_handed_over: bool,
     /// Leases from before that pause may still exist.
     pub has_extended_leases: bool,
-    /// It sends its database to a damaged member.
-    pub is_donating: bool,
-    /// See [`has_room_to_donate`](crate::space::disk::has_room_to_donate).
-    pub lacks_room_to_donate: bool,
 }
 
 impl Latencies {

@@ -15,18 +15,6 @@ fn a_damaged_member_stays_while_the_others_could_not_commit() {
 }
 
 #[test]
-fn a_damaged_member_stays_until_a_donor_is_ready() {
-    for peers in [[Peer::Donates, Peer::Follows], [Peer::LacksRoom; 2], [Peer::LacksRoom, Peer::Etcd]] {
-        let mut driver = Driver::serving(3);
-        driver.find(Damage::Rows);
-        driver.answer_steadily(&peers);
-        assert_eq!(driver.take(), [], "{peers:?}");
-        driver.answer(&[Peer::LacksRoom, Peer::Follows]);
-        driver.assert_leaves_for_its_database();
-    }
-}
-
-#[test]
 fn a_damaged_member_stays_until_a_sound_majority_can_serve_without_it() {
     let mut driver = Driver::serving(3);
     assert!(!driver.find(Damage::Rows));
@@ -85,7 +73,12 @@ fn exactly_one_of_two_damaged_members_has_its_turn() {
             peers.record(SECOND, &url(id), peer.report(id, &cluster(3, 0)));
         }
         let (known_from, is_stalled) = (Duration::ZERO, own == Peer::Stalled);
-        peers.may_leave(SECOND, peers::Absence::Planned { known_from, is_stalled, is_empty: false }).is_ok()
+        peers
+            .may_leave(
+                SECOND,
+                peers::Absence::Planned { known_from, is_stalled, is_empty: false, returned: &[] },
+            )
+            .is_ok()
     };
     for (first, third, turns) in [
         (Peer::Damaged, Peer::Damaged, [true, false]),
@@ -135,25 +128,6 @@ fn the_answer_of_a_peer_does_not_outlast_its_connection() {
 }
 
 #[test]
-fn a_member_that_knows_no_spare_voter_lets_its_log_catch_up_before_it_leaves() {
-    let mut driver = Driver::serving(2);
-    driver.find(Damage::Stalled);
-    let mut answer_after = |seconds| {
-        driver.wait(seconds * SECOND);
-        for (id, peer) in [(2, Peer::Leads), (3, Peer::Follows)] {
-            if driver.probes.remove(&url(id)) {
-                let report = peer.report(id, &cluster(3, 0));
-                driver.supervisor.handle_report(driver.now, &driver.local, &url(id), report);
-            }
-        }
-        driver.wait(Duration::ZERO);
-        !driver.actions.is_empty()
-    };
-    assert_eq!([0, 1, 1, 20].map(&mut answer_after), [false, false, false, true]);
-    driver.assert_leaves_for_its_database();
-}
-
-#[test]
 fn a_probe_from_before_the_finding_does_not_let_a_member_leave() {
     let mut driver = Driver::serving(3);
     driver.local.disk = Disk::Full;
@@ -193,7 +167,8 @@ fn a_damaged_leader_chooses_a_sound_successor_before_it_leaves() {
     driver.find(Damage::Rows);
     driver.answer(&[Peer::Damaged, Peer::Follows, Peer::Follows, Peer::Follows]);
     assert_eq!(driver.actions.remove(0), Action::TransferLeader(3));
-    driver.finish(Outcome::Done);
+    driver.prepare();
+    driver.fetch(Outcome::Done);
     assert_eq!(driver.take(), []);
     driver.local.leadership =
         Leadership { leader: 3, role: Role::Follower, term: 2, ..Leadership::default() };
@@ -299,7 +274,9 @@ fn the_only_voter_restarts_for_its_log_only_if_it_will_start_again() {
 fn the_only_voter_waits_for_space_before_it_repairs_its_log() {
     let mut driver = Driver::serving(1);
     driver.supervisor.handle_damage(Finding::new(Damage::Log, "segment 0"));
-    driver.supervisor.state.findings.skip_last_record();
+    driver.wait(Duration::ZERO);
+    driver.local.disk = Disk::Full;
+    driver.finish(Outcome::Done);
     for disk in [Disk::Full, Disk::Usable] {
         driver.local.disk = disk;
         driver.wait(SECOND);
@@ -360,53 +337,6 @@ fn a_member_without_auto_join_stays_if_both_its_log_and_its_database_are_damaged
 }
 
 #[test]
-fn a_stopped_member_needs_a_current_majority_and_prefers_the_leader() {
-    use Peer::{Damaged, Etcd, Follows, Leads, Silent, Stalled};
-    let fetch = |donor| Plan::Fetch { donor, url: url(donor) };
-    let wait = |reason: &str| Plan::Wait(reason.to_owned());
-    for (voters, learners, peers, expected) in [
-        (3, 0, &[Follows, Leads][..], fetch(3)),
-        (3, 0, &[Follows, Etcd], fetch(2)),
-        (3, 0, &[Damaged, Follows], fetch(3)),
-        (3, 0, &[Stalled, Follows], fetch(3)),
-        (3, 0, &[Damaged, Damaged], wait("no member can send its database; missing: m2, m3")),
-        (3, 0, &[Etcd, Etcd], Plan::NewId),
-        (3, 0, &[Silent, Leads], wait("no majority is sound; missing: m2")),
-        (3, 0, &[Peer::Hangs, Leads], wait("no majority is sound; missing: m2")),
-        (3, 1, &[Silent, Leads, Follows], wait("no majority is sound; missing: m2")),
-        (5, 0, &[Silent, Etcd, Follows, Follows], fetch(4)),
-        (5, 0, &[Silent, Etcd, Etcd, Etcd], wait("no member can send its database; missing: m2")),
-        (2, 0, &[Leads], wait("the other voters are no majority")),
-    ] {
-        let members = cluster(voters, learners);
-        let mut search = DonorSearch::new(Some(OWN), SECOND);
-        search.begin_round(&(2..=voters + learners).map(url).collect());
-        let answers = (2..).zip(peers).map(|(id, peer)| (url(id), peer.report(id, &members)));
-        assert_eq!(
-            search.end_round(Duration::ZERO, answers.collect()),
-            expected,
-            "{voters} voters, {peers:?}"
-        );
-        assert_eq!(search.should_resume(Duration::ZERO), matches!(peers, [Damaged, Damaged]), "{peers:?}");
-        assert!(!search.should_vote(SECOND));
-        let lacks_majority = matches!(&expected, Plan::Wait(reason) if reason.contains("majority"));
-        assert_eq!(search.should_vote(2 * SECOND), lacks_majority, "{voters} voters, {peers:?}");
-    }
-}
-
-#[test]
-fn a_damaged_member_stays_until_its_disk_can_take_a_second_database() {
-    let mut driver = Driver::serving(3);
-    driver.local.free = Some(50_000_000);
-    driver.find(Damage::Rows);
-    driver.answer(&[Peer::Leads, Peer::Follows]);
-    assert_eq!(driver.take(), []);
-    driver.local.free = Some(51_000_000);
-    driver.wait(Duration::ZERO);
-    driver.assert_leaves_for_its_database();
-}
-
-#[test]
 fn a_member_that_has_had_damage_keeps_its_log_for_an_absent_voter_until_it_is_scrubbed() {
     let mut driver = Driver::opened(3, Memory::default());
     let config = Config { scrub_interval: Some(3600 * SECOND), ..driver.supervisor.config.clone() };
@@ -442,27 +372,6 @@ fn a_member_that_keeps_its_log_serves_before_its_storage_version_is_set() {
 }
 
 #[test]
-fn a_member_serves_for_an_hour_after_three_broken_downloads() {
-    let mut search = DonorSearch::new(Some(OWN), SECOND);
-    for failure in [FetchFailure::Other, FetchFailure::Broken].repeat(3) {
-        assert!(!search.gives_up());
-        search.handle_failure(Duration::ZERO, 2, failure, "reset");
-    }
-    assert!(search.gives_up());
-
-    let mut driver = Driver::serving(3);
-    driver.supervisor.handle_damage(Finding { is_postponed: true, ..Finding::new(Damage::Rows, "page 7") });
-    driver.wait(Duration::ZERO);
-    driver.finish(Outcome::Done);
-    let seconds = (0..4000).find(|_| {
-        driver.answer(&[Peer::Leads, Peer::Follows]);
-        driver.wait(SECOND);
-        !driver.take().is_empty()
-    });
-    assert_eq!(seconds.map(|it| it / 60), Some(60));
-}
-
-#[test]
 fn a_member_leaves_only_after_it_has_recorded_its_damage() {
     let failed = || Outcome::Failed("no inodes".to_owned());
     let mut driver = Driver::serving(1);
@@ -491,33 +400,4 @@ fn a_damaged_member_stays_next_to_a_slow_one_that_is_not_sick_yet() {
     driver.answer_steadily(&[Peer::Leads, Peer::Slow]);
     driver.answer_steadily(&[Peer::Leads, Peer::Follows]);
     driver.assert_leaves_for_its_database();
-}
-
-#[test]
-fn a_member_tries_each_donor_before_it_gives_up() {
-    let (mut search, members, mut donors) = (DonorSearch::new(Some(OWN), SECOND), cluster(5, 0), Vec::new());
-    while !search.gives_up() {
-        search.begin_round(&(2..=5).map(url).collect());
-        let answers = (2..=5).map(|id| (url(id), Peer::Follows.report(id, &members))).collect();
-        let Plan::Fetch { donor, .. } = search.end_round(SECOND, answers) else { panic!("no donor") };
-        search.handle_failure(SECOND, donor, FetchFailure::Broken, "no space");
-        donors.push(donor);
-    }
-    assert_eq!(donors, [2, 3, 4, 5]);
-}
-
-#[test]
-fn a_member_that_has_left_does_not_wait_for_the_download_of_another_one() {
-    let mut search = DonorSearch::new(Some(OWN), SECOND);
-    for (seconds, donor, has_lost) in
-        [(1, Peer::Donates, false), (2, Peer::Leads, false), (3, Peer::Donates, true)]
-    {
-        search.begin_round(&[url(2), url(3)].into());
-        let answers =
-            [(2, donor), (3, Peer::Follows)].map(|(id, it)| (url(id), it.report(id, &cluster(3, 0))));
-        search.end_round(seconds * SECOND, answers.into());
-        assert_eq!(search.has_lost_turn(seconds * SECOND), has_lost, "{seconds}");
-    }
-    search.handle_failure(3 * SECOND, 2, FetchFailure::Broken, "reset");
-    assert!(!search.has_lost_turn(3 * SECOND));
 }
