@@ -33,7 +33,6 @@ pub use proxy::Proxy;
 pub use registrar::Family;
 pub use server::{Health, Server};
 
-use prometheus::core::Collector as _;
 use prometheus::{Encoder as _, IntCounterVec, IntGauge, Registry, TextEncoder};
 
 use registrar::Registrar;
@@ -121,14 +120,6 @@ impl Metrics {
     #[must_use]
     pub fn families(&self) -> &[Family] {
         &self.families
-    }
-
-    /// Whether the metric of damage shows a repair that has not ended.
-    #[must_use]
-    pub fn has_pending_repair(&self) -> bool {
-        let families = self.server.damage.collect();
-        let mut labels = families.iter().flat_map(|it| it.get_metric()).flat_map(|it| it.get_label());
-        labels.any(|label| label.value() == "pending")
     }
 
     /// Formats all metric families that have a value in Prometheus' text format.
