@@ -95,7 +95,7 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"A member serves nothing during its repair.",
+		"A member serves nothing while it restarts for its repair.",
 		"A majority serves when it begins. etcd keeps the damage.",
 		func(t Twins, f Finding) bool {
 			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {

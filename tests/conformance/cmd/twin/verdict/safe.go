@@ -167,7 +167,6 @@ func moment(at time.Duration) record.Span { return record.Span{From: at, To: at}
 var (
 	noSpace = regexp.MustCompile(`No space left|the disk is full|the disk has space again`)
 	lostLog = regexp.MustCompile(`already been bootstrapped|has lost its log|the log \S+ is missing|newer than the log|needs a new id`)
-	noDonor = regexp.MustCompile(`no other member can send its own`)
 	// noRepair is the advice to a member whose database cannot be replaced.
 	noRepair = regexp.MustCompile(`stanchion util recover`)
 	// hasLaterEntries: the member has committed entries that the others have forgotten.
@@ -189,7 +188,7 @@ func (t Twins) mayEnd(exit record.Exit) bool {
 	})
 	isTreated := slices.ContainsFunc(t.Ours.Treatments, func(treatment record.Treatment) bool { return treatment.Time <= exit.Time })
 	needsOperator := says(lostLog) && had(day.Wipe, day.Rollback, day.LateMount, day.DeleteLog, day.Spoil) ||
-		had(damages...) && (says(noDonor) && t.Day.Etcd != "" || says(noRepair) && t.Day.Size == 1)
+		had(damages...) && says(noRepair) && t.Day.Size == 1
 	return needsOperator && !t.mustHealItself() ||
 		says(lostLog) && had(day.PowerCut) || says(hasLaterEntries) && len(t.amnesias()) > 0 ||
 		says(noSpace) && had(day.FullDisk) ||

@@ -169,8 +169,6 @@ func TestAMemberMayEndOnlyForACauseThatFitsItsEvents(t *testing.T) {
 		{"delete-log@a:4s", record.Exit{Log: "fatal: the log cannot be written"}, []Rule{staysUp}},
 		{"spoil@a:4s", record.Exit{Log: "so it needs a new id"}, nil},
 		{"spoil@a:4s", record.Exit{Log: "so its disk is bad"}, []Rule{staysUp}},
-		{"etcd=bc rot@a:4s", record.Exit{Log: "no other member can send its own"}, nil},
-		{"rot@a:4s", record.Exit{Log: "no other member can send its own"}, []Rule{staysUp}},
 		{"members=1 rot@a:4s", record.Exit{Log: "stanchion util recover"}, nil},
 		{"rot@a:4s", record.Exit{Log: "stanchion util recover"}, []Rule{staysUp}},
 		{"replace@a:4s", record.Exit{Log: "cannot fetch cluster info"}, nil},
