@@ -245,7 +245,7 @@ fn a_repair_that_waits_for_space_names_the_amount() {
     status(&mut cluster, 0).errors =
         condition::to_errors(&Condition { damage: Some(Damage::Rows), ..Condition::default() });
     status(&mut cluster, 1).db_size = 500_000_000;
-    for (free, words) in [("4e8", "needs 501 MB"), ("6e8", "start all members that are down")] {
+    for (free, words) in [("4e8", "needs 564 MB"), ("6e8", "start all members that are down")] {
         measure(&mut cluster, 0, &format!("stanchion_disk_free_bytes {free}"));
         assert!(super::damage::check(&cluster)[0].remedy.contains(words), "{free}");
     }
