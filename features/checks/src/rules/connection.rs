@@ -35,7 +35,7 @@ pub(super) fn specific_remedy(silence: &Silence) -> Option<&'static str> {
     match silence {
         Silence::OnlyVotes { .. } => Some(
             "keep it running and start the missing members; name another member in --endpoints for the details. If all members \
-             only vote, see \"Damage on all members\" in docs/emergencies.md",
+             only vote, see \"No sound majority\" in docs/emergencies.md",
         ),
         Silence::Starts => Some(MEMBER_STARTS),
         Silence::WaitsForLeader => Some(

@@ -8,10 +8,10 @@ use crate::damage::Damage;
 use crate::survey::{Cluster, Silence};
 
 const RECOVER: &str = "stop it (after a snapshot, if its database is deleted), and run: stanchion util recover --data-dir DIR \
-                       --from ARCHIVE # it prints a plan; omit --from without a continuous backup";
+                       --from ARCHIVE # it prints a plan; without a continuous backup, see No sound majority in docs/emergencies.md";
 const RECOVER_ONE: &str = "stop it last of all members (if its database is deleted, save a snapshot before any stop), and run: stanchion \
                            util recover --data-dir DIR --from ARCHIVE # one recovered member repairs the others; \
-                           without a continuous backup, see Damage on all members in docs/emergencies.md";
+                           without a continuous backup, see No sound majority in docs/emergencies.md";
 const UNMOUNT: &str = "to keep the data that it serves, unmount the volume from its data directory or --wal-dir, and only then \
                        restart it. If the volume has the right data, stop all covered members, and only then start \
                        them. With --auto-join and three or more voters, it moves to an empty volume by itself";

@@ -647,14 +647,14 @@ async fn one_rebuilt_member_repairs_a_cluster_in_which_all_have_stalled() {
     })
     .await;
     eventually("the advice", async || {
-        ctl(&members[0], "doctor --command-timeout=5s").1.contains("Damage on all members").then_some(())
+        ctl(&members[0], "doctor --command-timeout=5s").1.contains("No sound majority").then_some(())
     })
     .await;
 
     members[0].kill();
     members[0].start();
     eventually("the cause after a start", async || {
-        ctl(&members[0], "doctor --command-timeout=5s").1.contains("Damage on all members").then_some(())
+        ctl(&members[0], "doctor --command-timeout=5s").1.contains("No sound majority").then_some(())
     })
     .await;
 

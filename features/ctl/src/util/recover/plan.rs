@@ -37,6 +37,8 @@ const KEYS_SHOWN: usize = 100;
 
 const ONLY_WITHOUT_QUORUM: &str = "if the other members have a quorum, they have the right data: run this command with --set-aside \
                                    all instead";
+const ASK_OTHER_COPIES: &str = "another member may have the right values: first add --values-from with its snapshot or its database. \
+                                If one of three voters or more is sound, start all instead, and it repairs this one";
 const START: &str = "start the member";
 const AFTER_LOST_ENTRIES: &str = "run this command on each member that ends or waits for a new id. Start the member with the highest \
                                   last entry first, and then the others";
@@ -108,6 +110,12 @@ struct Planner<'a> {
 impl Planner<'_> {
     fn choose(&mut self) -> Result<(), Failure> {
         let db = self.layout.db.clone();
+        if self.request.from.is_some() && self.log.identity.is_none() {
+            return Err(error(
+                "only a log shows that the archive belongs to this member, and there is none. Check --data-dir and --wal-dir. To \
+                 continue from the archive, run `stanchion util restore`; to continue from the database, omit --from",
+            ));
+        }
         if matches!(self.log.fault, Some(Fault::Missing)) {
             if !self.exists(&db) {
                 return self.return_to_former_files();
@@ -185,6 +193,7 @@ impl Planner<'_> {
             let readable = self.drafted()?;
             self.plan.losses.push(keys);
             if self.try_draft(&readable, ("with its damaged values", Remedy::Rewritten), 0)? {
+                self.plan.caution = self.plan.caution.and(Some(ASK_OTHER_COPIES));
                 return Ok(());
             }
         } else if !is_damaged {
@@ -242,9 +251,7 @@ impl Planner<'_> {
     }
 
     fn try_archive(&mut self, reached: u64) -> Result<bool, Failure> {
-        let Some(place) = self.request.archive().filter(|_| self.log.identity.is_some()) else {
-            return Ok(false);
-        };
+        let Some(place) = self.request.archive() else { return Ok(false) };
         self.clear_draft()?;
         let at = write_newest(self.context, &place, (&self.layout, &self.log), &self.draft.db)?;
         self.plan.findings.push(format!("the archive has the entries up to {}", at.index));

@@ -193,10 +193,16 @@ fn a_whole_log_replaces_a_damaged_database() {
 fn damaged_values_are_named_and_accepted() {
     let disk = member(true);
     ["value-010", "value-012"].into_iter().for_each(|text| flip(&disk, layout().db, text));
-    cut_everywhere(&disk, request, &["2 in all", r#""010" "012""#], &layout().db, |booted| {
-        has_entries(LAST)(booted);
-        assert!(get(booted, 10).unwrap().starts_with("Value") && !booted.applier.store().is_verified());
-    });
+    cut_everywhere(
+        &disk,
+        request,
+        &["2 in all", r#""010" "012""#, "--values-from"],
+        &layout().db,
+        |booted| {
+            has_entries(LAST)(booted);
+            assert!(get(booted, 10).unwrap().starts_with("Value") && !booted.applier.store().is_verified());
+        },
+    );
 }
 
 #[test]
@@ -255,6 +261,7 @@ fn a_request_that_cannot_help_is_refused() {
     assert!(refusal(&disk, Recover { data_dir: "/other".into(), ..request() }).contains("check --data-dir"));
     disk.rename(&layout().wal, Path::new("/log")).unwrap();
     assert!(refusal(&disk, request()).contains("pass the member's --wal-dir"));
+    assert!(refusal(&disk, Recover { from: Some("/archive".into()), ..request() }).contains("util restore"));
     disk.remove_file(&layout().db).unwrap();
     assert!(refusal(&disk, Recover { wal_dir: Some("/log".into()), ..request() }).contains("Add --from"));
 }
