@@ -30,7 +30,7 @@ pub async fn begin(config: &Config, asker: &Asker) -> Result<(Bootstrap, Vec<(u6
     if config.join_existing {
         let joined = peers::join(asker, &given, config.max_learners).await?;
         if former_files(config).is_some() {
-            // Until its replacement, the cluster offers the former id, whose votes are in those files.
+            // Until its replacement, the cluster offers the former id. Its votes are in those files.
             peers::check_new(asker, &given, joined.identity.member_id).await?;
         }
         let id = format!("{:x}", joined.identity.member_id);

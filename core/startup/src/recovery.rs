@@ -48,7 +48,7 @@ pub(crate) fn former_files(config: &Config) -> Option<String> {
     ))
 }
 
-/// The remedy for a member whose log has lost entries.
+/// The remedy for a log that has lost entries.
 pub(crate) fn remedy_for_log(config: &Config) -> String {
     format!(
         "{}. If the others have a quorum, run that command with `--set-aside all`, then {}",

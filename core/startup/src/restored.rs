@@ -33,7 +33,7 @@ fn restored_members(layout: &Layout) -> Option<Cluster> {
     has_snapshot.then_some(members)
 }
 
-/// Refuses a restored member whose id has served in a cluster that still answers. With `--auto-join`, it would count as a disk that
+/// Refuses a restored member if its id has served in a cluster that still answers. With `--auto-join`, it would count as a disk that
 /// has gone back in time, and get the data of that cluster.
 pub(crate) async fn refuse_used_ids(layout: &Layout, asker: &Asker) -> Result<()> {
     let Some(members) = restored_members(layout) else { return Ok(()) };

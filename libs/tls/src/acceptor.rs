@@ -142,7 +142,7 @@ impl Acceptor {
         Self { names: Some(names), ..self }
     }
 
-    /// Returns the common names of the clients whose certificate ends within 30 days, with that end. A certificate counts for
+    /// Returns the common names of the client certificates that end within 30 days, with that end. A certificate counts for
     /// a day after a call of this function has last found it in use, or after its last handshake.
     #[must_use]
     pub fn ending_clients(&self, now: SystemTime) -> BTreeMap<Arc<str>, SystemTime> {

@@ -248,7 +248,7 @@ impl Start {
         }
     }
 
-    /// Updates the journal of a member whose database has opened. `is_known` is false if no file was there, and no repair has removed it.
+    /// Updates the journal after the database has opened. `is_known` is false if no file was there, and no repair has removed it.
     fn finish(
         &self,
         mut booted: Booted,

@@ -1,4 +1,4 @@
-//! The start of a member whose database does not open.
+//! The start of a member with a database that does not open.
 //!
 //! The log has everything that raft needs. An empty store stands in for the database, so nothing depends on damaged bytes.
 

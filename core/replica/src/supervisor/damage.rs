@@ -167,7 +167,7 @@ pub(super) struct Repair {
     recording: Option<(Finding, Purpose)>,
     /// Time of the next record, if the last one has failed.
     record_again_at: Option<Duration>,
-    /// The part whose repair the last record has prepared, and the end of that record.
+    /// The part for which the last record has prepared a repair, and the end of that record.
     prepared: Option<(Part, Duration)>,
     returns: Returns,
 }
@@ -292,7 +292,7 @@ impl Repair {
         }
     }
 
-    /// Whether the others can serve without the member, and have what its repair needs. The error is the reason to wait.
+    /// Whether the others can serve without the member, and can repair it. The error is the reason to wait.
     fn may_leave(&mut self, cx: &Context<'_>, finding: &Finding) -> Result<(), String> {
         let (peers, is_stalled, is_empty) = (&cx.state.peers, cx.is_stalled(), is_empty(cx));
         let has_copy = matches!(cx.state.fetch, Progress::Ready(_));

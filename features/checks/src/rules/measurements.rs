@@ -188,7 +188,7 @@ fn certificates(seen: &Seen, metrics: &Metrics, now: f64) -> Vec<Finding> {
     expiring.filter_map(finding).collect()
 }
 
-/// Names the clients whose certificate ends soon. The member reports no others.
+/// Names the clients with a certificate that ends soon. The member reports no others.
 fn client_certificates(seen: &Seen, metrics: &Metrics, now: f64) -> Vec<Finding> {
     let finding = |(name, end): (&str, f64)| {
         let days = ((end - now) / DAY).max(0.0);

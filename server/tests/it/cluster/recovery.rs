@@ -133,7 +133,7 @@ async fn the_archive_has_the_write_that_a_damaged_log_has_lost() {
     member.stop().await;
     run(member, "cp $DATA/member/snap/db $DATA.db");
     member.start();
-    // The archive of a new process is unverified, which is no error.
+    // The archive of a new process is unverified. That is not an error.
     eventually("doctor", async || member.status().await).await;
     let report = ctl(member, "doctor").1;
     assert!(!report.lines().any(|line| line.starts_with("error") && line.contains("[backup]")), "{report}");

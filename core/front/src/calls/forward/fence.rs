@@ -1,4 +1,4 @@
-//! Resets a tunnel that is no longer in use, if a client has given up a write in it. TCP could otherwise deliver that write after its
+//! Resets a former tunnel if a client has given up a write in it. TCP could otherwise deliver that write after its
 //! repetition and after later ones, which take another way. Other tunnels finish their calls.
 
 use std::sync::Arc;

@@ -88,7 +88,7 @@ pub(super) fn applied_index(disk: &Arc<dyn Disk>, path: &Path) -> u64 {
     applied.map_or(0, |applied| applied.index)
 }
 
-/// The keys whose current values contradict the checksums in the checkpoint. `None` if that does not tell.
+/// The keys with current values that contradict the checksums in the checkpoint. `None` if that does not tell.
 ///
 /// Only a writable store reads a checkpoint, so `copy` must have copies of both files.
 pub(super) fn damaged_keys(disk: &Arc<dyn Disk>, copy: &Layout) -> Option<BTreeSet<Bytes>> {

@@ -148,7 +148,7 @@ fn is_log_open(context: &Context, wal: &Path) -> bool {
     file.is_some_and(|file| matches!(file.try_lock(LockKind::OfdExclusive), Ok(false)))
 }
 
-/// Refuses a user whose new files the member could not open.
+/// Refuses a user if the member could not open that user's new files.
 fn check_owner(layout: &Layout) -> Result<(), Failure> {
     match std::fs::metadata(&layout.member).map(|member| member.uid()) {
         Ok(owner) if owner != rustix::process::geteuid().as_raw() => Err(error(format_args!(

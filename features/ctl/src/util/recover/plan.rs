@@ -55,7 +55,7 @@ pub(super) struct Plan {
     findings: Vec<String>,
     pub(super) steps: Vec<Step>,
     losses: Vec<String>,
-    /// What the operator should check before `--yes`.
+    /// A check for the operator before `--yes`.
     caution: Option<&'static str>,
     next: &'static str,
 }

@@ -40,7 +40,7 @@ fn value(index: u64) -> String {
     format!("value-{index:03}{}", "x".repeat(1500))
 }
 
-/// A member whose entry `n` has put the key `n`. With `is_restored`, its log cannot rebuild its database.
+/// A member in which entry `n` has put the key `n`. With `is_restored`, its log cannot rebuild its database.
 fn member(is_restored: bool) -> SimDisk {
     let disk = SimDisk::new(1);
     let Booted { mut wal, mut applier, snapshots, start, .. } = start(&disk).unwrap();
