@@ -131,13 +131,10 @@ done
     exit 1
 }
 
-# The service is active when its member serves, which needs a majority.
+# A member serves only with a majority, so this check follows all installations.
 seconds=60 idle=
 for name in "$@"; do
-    until [ "$(ssh -n -o ConnectTimeout=10 "$login$(host_of "$name")" 'systemctl is-active stanchion')" = active ]; do
-        [ $((seconds -= 2)) -ge 0 ] || { idle="$idle $name" && break; }
-        sleep 2
-    done
+    send "$(host_of "$name")" "install --await $seconds" -C "$name" install || idle="$idle $name" seconds=0
 done
 [ -z "$idle" ] || {
     echo "deploy: all files are installed, but these members do not serve:$idle. Their logs: journalctl -u stanchion" >&2

@@ -5,6 +5,7 @@
 # but adds those of `stanchion init backup`. The folder may be outdated, so other changes need an argument:
 #   NAME=HOST    this member may be removed from the list
 #   FILE         this certificate may get other names or authorities
+#   --await N    only waits for up to N seconds until the member serves
 #   --mark=TEXT  leaves this mark in the directory of the backup
 #   --find=TEXT  fails at the end if that directory lacks the mark
 #   --leave      updates only the list, on a machine whose member is removed
@@ -70,6 +71,14 @@ check_address() {
 }
 
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
+if [ "${1:-}" = --await ]; then
+    left=$2
+    until [ "$(systemctl is-active stanchion)" = active ]; do
+        [ $((left -= 1)) -ge 0 ] || exit 1
+        sleep 1
+    done
+    exit
+fi
 if [ "${1:-}" = --leave ]; then
     [ -e $to/peer-ca.pem ] && is_renewal peer-ca.pem || refuse "this machine does not have the peer-ca.pem of this cluster."
     check_removals
