@@ -37,6 +37,7 @@ pub use error::{ApplyError, Fatal};
 pub use kv::range_options;
 pub use txn::{ReadFailure, fails, read_txn};
 
+use crate::is_mutant;
 use crate::member::lease_hash;
 use crate::membership::{Change, Cluster, RequestIds};
 use auth::AuthRequest;
@@ -198,11 +199,7 @@ impl Applier {
         term: u64,
         data: Bytes,
     ) -> Result<Option<Effect>, Fatal> {
-        #[cfg(feature = "mutants")]
-        let again = crate::mutant::active(crate::mutant::Mutant::AppliedAgain);
-        #[cfg(not(feature = "mutants"))]
-        let again = false;
-        if index <= self.applied.index && !again {
+        if index <= self.applied.index && !is_mutant!(AppliedAgain) {
             return Ok(None);
         }
         let applied = Applied { index, term };
@@ -463,11 +460,9 @@ impl Applier {
         for key in &keys {
             txn.delete_range(KeyRange::single(key), false)?;
         }
-        #[cfg(feature = "mutants")]
-        if crate::mutant::active(crate::mutant::Mutant::RevokedLeaseStays) {
-            return Ok(Reply::LeaseRevoke(pb::LeaseRevokeResponse { header: kv::header(txn.revision()) }));
+        if !is_mutant!(RevokedLeaseStays) {
+            schema::delete_lease(txn, request.id);
         }
-        schema::delete_lease(txn, request.id);
         Ok(Reply::LeaseRevoke(pb::LeaseRevokeResponse { header: kv::header(txn.revision()) }))
     }
 

@@ -22,9 +22,9 @@ use stanchion_wal::{
 
 use crate::apply::{Applier, Config};
 use crate::membership::{Change, Cluster};
-use crate::older;
 use crate::repair::{Journal, read_log_end};
 use crate::snapshot::{UNLISTED, conf_state, contradicts, keep_disputed, of_image};
+use crate::{is_mutant, older};
 
 mod base;
 mod error;
@@ -289,9 +289,7 @@ impl Boot<'_> {
             log = open_log(&mark)?;
         }
         // A program that has changed the database may have replaced the log too.
-        let is_own = store.is_verified();
-        #[cfg(feature = "mutants")]
-        let is_own = is_own && !crate::mutant::active(crate::mutant::Mutant::LogEndNotChecked);
+        let is_own = store.is_verified() && !is_mutant!(LogEndNotChecked);
         if is_own && let Some(end) = read_log_end(&*self.disk, self.layout) {
             log = log.reaching(end);
         }
@@ -494,12 +492,8 @@ pub fn record_snapshot(wal: &mut Wal, snapshots: &Snapshotter, snapshot: &Snapsh
     wal.save_snapshot(&mark)?;
     let HardState { term, vote, commit } = wal.hard_state();
     // A later term has no vote yet, as after any message of that term.
-    let (term, vote) = if mark.term > term { (mark.term, 0) } else { (term, vote) };
-    #[cfg(feature = "mutants")]
-    let (term, vote) = match crate::mutant::active(crate::mutant::Mutant::FetchForgetsVote) {
-        true => (mark.term, 0),
-        false => (term, vote),
-    };
+    let (term, vote) =
+        if mark.term > term || is_mutant!(FetchForgetsVote) { (mark.term, 0) } else { (term, vote) };
     wal.append(&HardState { term, vote, commit: commit.max(mark.index) }, &[])?;
     Ok(wal.sync()?)
 }

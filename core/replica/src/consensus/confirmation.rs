@@ -28,6 +28,7 @@ use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_raft::Entry;
 
 use super::{Consensus, ConsensusError};
+use crate::is_mutant;
 
 /// Says which leases a member may renew without a read barrier. The default allows none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,11 +51,7 @@ impl Confirmation {
     /// committed and not applied yet.
     #[must_use]
     pub fn covers(&self, now: Duration, lease: i64) -> bool {
-        let is_revoking = self.revoking.contains_key(&lease);
-        #[cfg(feature = "mutants")]
-        let is_revoking =
-            is_revoking && !crate::mutant::active(crate::mutant::Mutant::RenewalOvertakesRevocation);
-        self.is_valid(now) && !is_revoking
+        self.is_valid(now) && (!self.revoking.contains_key(&lease) || is_mutant!(RenewalOvertakesRevocation))
     }
 }
 

@@ -18,6 +18,7 @@ use stanchion_api::raft_request::RaftRequest;
 use stanchion_raft::{ConfChange, Entry, EntryType, Error, MemStorage, Message, RawNode, Role};
 
 use super::{Consensus, ConsensusError, Leadership};
+use crate::is_mutant;
 
 /// Shortest round trip at which rounds overlap. Below it, larger rounds save more time than earlier ones.
 const OVERLAP_FROM: Duration = Duration::from_millis(1);
@@ -98,8 +99,7 @@ impl Proposals {
             let entries =
                 self.requests[..count].iter().map(|(_, request)| Entry::normal(request.clone())).collect();
             match node.propose_batch(entries) {
-                #[cfg(feature = "mutants")]
-                Ok(()) if crate::mutant::active(crate::mutant::Mutant::ProposalRepeated) => break,
+                Ok(()) if is_mutant!(ProposalRepeated) => break,
                 Ok(()) => _ = self.requests.drain(..count),
                 Err(Error::ProposalDropped(_)) => break,
                 Err(error) => return Err(error),
@@ -249,13 +249,9 @@ impl<R> Reads<R> {
     /// Returns the confirmed reads that need no entry after `applied`.
     pub(super) fn take_confirmed(&mut self, applied: u64) -> Vec<R> {
         let mut confirmed = Vec::new();
-        while let Some(first) = self.confirmed.first_entry() {
-            let is_applied = *first.key() <= applied;
-            #[cfg(feature = "mutants")]
-            let is_applied = is_applied || crate::mutant::active(crate::mutant::Mutant::ReadBeforeApplied);
-            if !is_applied {
-                break;
-            }
+        while let Some(first) = self.confirmed.first_entry()
+            && (*first.key() <= applied || is_mutant!(ReadBeforeApplied))
+        {
             confirmed.extend(first.remove());
         }
         confirmed
@@ -271,8 +267,7 @@ impl<R> Consensus<R> {
     /// Queues a request that this member has decided as the leader of `term`. The request enters the log in this term or
     /// never: a successor may have renewed a lease that has expired by this member's clock.
     pub fn propose_as_leader(&mut self, term: u64, request: Bytes) {
-        #[cfg(feature = "mutants")]
-        if crate::mutant::active(crate::mutant::Mutant::DecisionForwarded) {
+        if is_mutant!(DecisionForwarded) {
             return self.propose(self.proposals.now, request);
         }
         self.proposals.decisions.push((term, request));
@@ -332,12 +327,9 @@ impl<R> Consensus<R> {
     #[must_use]
     pub fn reads_are_free(&self) -> bool {
         let Leadership { role, term, .. } = self.leadership;
-        let is_alone = self.is_alone();
-        #[cfg(feature = "mutants")]
-        let is_alone = is_alone
-            || crate::mutant::active(crate::mutant::Mutant::ReadsAlwaysFree)
-            || crate::mutant::active(crate::mutant::Mutant::ReadsFreeWithLearner)
-                && self.node.is_only_voter();
+        let is_alone = self.is_alone()
+            || is_mutant!(ReadsAlwaysFree)
+            || is_mutant!(ReadsFreeWithLearner) && self.node.is_only_voter();
         let is_current = |(index, applied)| applied == term && index >= self.known_to_others;
         role == Role::Leader && self.last_applied.is_some_and(is_current) && is_alone
     }

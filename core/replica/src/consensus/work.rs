@@ -4,6 +4,7 @@
 use stanchion_raft::{ConfChange, Entry, HardState, Message, MessageType, Role, Snapshot};
 
 use super::{Confirmation, Consensus, ConsensusError};
+use crate::is_mutant;
 
 /// A write to the log. Return it to [`Consensus::handle_written`](super::Consensus::handle_written) when it is
 /// durable.
@@ -235,15 +236,8 @@ impl<R> Consensus<R> {
         let is_awaited = new.iter().any(|write| write.is_awaited() && !self.acknowledged.covers(write));
         new.iter().for_each(|write| self.acknowledged.record(write));
         self.deferred.extend(new);
-        let are_due = std::mem::take(&mut self.writes_are_due) || is_awaited;
-        if !are_due {
-            return Vec::new();
-        }
-        #[cfg(feature = "mutants")]
-        if !is_awaited && crate::mutant::active(crate::mutant::Mutant::DeferredWriteForgotten) {
-            return Vec::new();
-        }
-        std::mem::take(&mut self.deferred)
+        let are_due = std::mem::take(&mut self.writes_are_due) && !is_mutant!(DeferredWriteForgotten);
+        if are_due || is_awaited { std::mem::take(&mut self.deferred) } else { Vec::new() }
     }
 
     /// Returns the deferred log writes of a member that stops.

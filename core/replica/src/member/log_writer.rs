@@ -11,6 +11,7 @@ use stanchion_snap::Snapshotter;
 use stanchion_wal::{EntryRef, HardState, SnapshotMark, Wal};
 
 use crate::consensus::{AppendWork, Truncation};
+use crate::is_mutant;
 use crate::repair::LogEnd;
 use crate::snapshot::of_image;
 
@@ -243,12 +244,8 @@ impl LogWriter {
     /// its entry. After a power cut the recorded commit index may be behind the database, and raft does not
     /// write it again.
     fn record_commit(&mut self, index: u64) -> Result<(), LogError> {
-        #[cfg(feature = "mutants")]
-        if crate::mutant::active(crate::mutant::Mutant::SnapshotRecordWithoutCommit) {
-            return Ok(());
-        }
         let state = self.wal.hard_state();
-        if state.commit < index {
+        if state.commit < index && !is_mutant!(SnapshotRecordWithoutCommit) {
             self.wal.append(&HardState { commit: index, ..state }, &[])?;
         }
         Ok(())

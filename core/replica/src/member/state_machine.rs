@@ -20,6 +20,7 @@ use super::revocations::Revocations;
 use crate::apply::{Applier, Effect, Fatal, NO_SPACE, Reply};
 use crate::boot::{BootError, Layout, install_database};
 use crate::consensus::{ApplyWork, Leadership, Report};
+use crate::is_mutant;
 use crate::membership::Change;
 use crate::older::{OlderError, members_of_snapshot};
 use crate::snapshot::{contradicts, keep_disputed};
@@ -271,11 +272,7 @@ impl StateMachine {
     /// [`RenewError`].
     pub fn renew(&mut self, now_ms: u64, lease: i64) -> Result<Renewal, RenewError> {
         // The checkpoint has the time that remained before this renewal. A successor would use it.
-        let is_pending = self.pending_checkpoints.contains_key(&lease);
-        #[cfg(feature = "mutants")]
-        let is_pending =
-            is_pending && !crate::mutant::active(crate::mutant::Mutant::RenewalOvertakesCheckpoint);
-        if is_pending {
+        if self.pending_checkpoints.contains_key(&lease) && !is_mutant!(RenewalOvertakesCheckpoint) {
             return Ok(Renewal::ClearCheckpoint);
         }
         self.applier.lessor_mut().renew(now_ms, lease)
@@ -305,12 +302,9 @@ impl StateMachine {
         let should = self.leads.is_some_and(|term| self.opened_term >= term);
         match (should, self.applier.lessor().is_primary()) {
             (true, false) => {
-                let extension_ms = self.extension_ms();
-                #[cfg(feature = "mutants")]
-                if crate::mutant::active(crate::mutant::Mutant::LeaseNotExtended) {
-                    return self.applier.lessor_mut().promote(0, extension_ms);
-                }
-                self.applier.lessor_mut().promote(now_ms, extension_ms);
+                let (from_ms, extension_ms) =
+                    (if is_mutant!(LeaseNotExtended) { 0 } else { now_ms }, self.extension_ms());
+                self.applier.lessor_mut().promote(from_ms, extension_ms);
             }
             (false, true) => {
                 self.applier.lessor_mut().demote();
@@ -326,9 +320,7 @@ impl StateMachine {
     /// lost its quorum. An election after evidence or a transfer takes no time, so the extension covers both timeouts.
     /// The only voter has no such predecessor, and adds one timeout like etcd.
     fn extension_ms(&self) -> u64 {
-        let has_others = self.applier.cluster().voters().count() > 1;
-        #[cfg(feature = "mutants")]
-        let has_others = has_others && !crate::mutant::active(crate::mutant::Mutant::ElectionTakesTimeout);
+        let has_others = self.applier.cluster().voters().count() > 1 && !is_mutant!(ElectionTakesTimeout);
         if has_others { 2 * self.election_ms } else { self.election_ms }
     }
 }
