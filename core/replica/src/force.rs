@@ -7,15 +7,12 @@
 //! must therefore not meet that cluster again. The file [`Layout::forcing`] exists while they are written, and prevents a
 //! start without the flag.
 
-use std::io;
-
 use stanchion_disk::Disk;
 use stanchion_raft::{ConfChange, ConfChangeType};
 use stanchion_wal::HardState;
 
-use crate::apply::Fatal;
-use crate::boot::{BootError, Booted, ENTRY_CONF_CHANGE, Layout, append_changes};
-use crate::membership::{Change, ChangeContext, Cluster, Member};
+use crate::boot::{BootError, Booted, ENTRY_CONF_CHANGE, Layout, append_changes, at};
+use crate::membership::{ChangeContext, Cluster, Member};
 use crate::small_file;
 
 /// Makes the member the only voter, and removes all others. Returns their ids.
@@ -38,7 +35,8 @@ pub fn force_new_cluster(
     if commit > last {
         return Err(BootError::DatabaseAhead { applied: commit, last });
     }
-    let cluster = members_at(booted, commit)?;
+    let mut cluster = booted.applier.cluster().clone();
+    booted.replay_changes(&mut cluster, commit, booted.applier.max_learners())?;
     if cluster.is_removed(own) {
         return Err(BootError::ForcedAfterRemoval { db: layout.db.clone() });
     }
@@ -60,10 +58,9 @@ pub fn force_new_cluster(
     let term = start.hard_state.term.max(start.entries.last().map_or(1, |entry| entry.term));
     start.hard_state = HardState { term, commit: commit + changes.len() as u64, ..start.hard_state };
 
-    let failed = |source| BootError::Io { path: layout.forcing.clone(), source };
-    set_forcing(disk, layout, true).map_err(failed)?;
+    small_file::write(disk, &layout.forcing, &[]).map_err(at(&layout.forcing))?;
     start.entries.extend(append_changes(&mut booted.wal, &start.hard_state, &changes)?);
-    set_forcing(disk, layout, false).map_err(failed)?;
+    small_file::remove(disk, &layout.forcing).map_err(at(&layout.forcing))?;
     Ok(others)
 }
 
@@ -78,31 +75,6 @@ pub fn check_not_interrupted(disk: &dyn Disk, layout: &Layout) -> Result<(), Boo
         Ok(true) => Err(BootError::ForceInterrupted { path }),
         Err(source) => Err(BootError::Io { path, source }),
     }
-}
-
-/// Creates or removes the file [`Layout::forcing`] durably.
-fn set_forcing(disk: &dyn Disk, layout: &Layout, exists: bool) -> io::Result<()> {
-    if exists {
-        small_file::write(disk, &layout.forcing, &[])
-    } else {
-        small_file::remove(disk, &layout.forcing)
-    }
-}
-
-/// The members that the applier will have at `commit`. Changes that it will refuse do not count.
-fn members_at(booted: &Booted, commit: u64) -> Result<Cluster, Fatal> {
-    let mut cluster = booted.applier.cluster().clone();
-    let unapplied = booted.applier.applied().index + 1..=commit;
-    for entry in &booted.start.entries {
-        if entry.kind == ENTRY_CONF_CHANGE && unapplied.contains(&entry.index) {
-            let (_, change) =
-                Change::read(entry.data.clone()).map_err(|what| Fatal::Entry { index: entry.index, what })?;
-            if cluster.check(&change, booted.applier.max_learners()).is_ok() {
-                cluster.apply(&change);
-            }
-        }
-    }
-    Ok(cluster)
 }
 
 /// The change that makes the member `own` a voter; `None` if it is one.

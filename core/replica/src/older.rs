@@ -18,7 +18,7 @@ use stanchion_wal::{ENTRY_NORMAL, Entry, SnapshotMark};
 use crate::apply::v2::{self, V2};
 use crate::apply::{Applier, Request, Undecodable};
 use crate::boot::ENTRY_CONF_CHANGE;
-use crate::membership::{Change, Cluster, Member};
+use crate::membership::{Cluster, Member};
 
 /// A node of the v2 store.
 #[derive(Debug, Default, Deserialize)]
@@ -150,13 +150,7 @@ pub fn follow(
     for entry in entries.iter().filter(|entry| entry.index <= applied) {
         let wrong = |what: String| OlderError::Entry { index: entry.index, what };
         match entry.kind {
-            ENTRY_CONF_CHANGE => {
-                let (_, change) = Change::read(entry.data.clone()).map_err(wrong)?;
-                // A change that was refused then has no effect now.
-                if cluster.check(&change, max_learners).is_ok() {
-                    cluster.apply(&change);
-                }
-            }
+            ENTRY_CONF_CHANGE => cluster.replay(&entry.data, max_learners).map_err(wrong)?,
             ENTRY_NORMAL => {
                 if let Some((id, attributes)) = published(entry.data.clone()).map_err(wrong)? {
                     cluster.publish(id, &attributes.name, &attributes.client_urls);

@@ -9,8 +9,10 @@ use stanchion_disk::Disk;
 use stanchion_mvcc::{Error, ReadTxn, RecordEditor, schema};
 use stanchion_raft::{ConfState, Snapshot, SnapshotMetadata};
 use stanchion_snap::{Receiver, Snapshotter};
+use stanchion_wal::SnapshotMark;
 
 use crate::apply::stored_cluster;
+use crate::boot::{BootError, at};
 use crate::membership::{Cluster, to_v2_json};
 use crate::repair::StoredAccess;
 
@@ -49,6 +51,21 @@ pub fn of_image(image: &ReadTxn) -> Result<Snapshot, Error> {
 pub fn of_position(announced: SnapshotMetadata, cluster: &Cluster) -> Option<Snapshot> {
     (announced.conf_state == conf_state(cluster))
         .then(|| Snapshot { data: to_v2_json(cluster, None).into(), metadata: announced })
+}
+
+/// Saves the file of a snapshot. Returns its record for the log. The record before the first entry has no file.
+///
+/// # Errors
+/// Those of the file system.
+pub fn save_file(
+    snapshots: &Snapshotter,
+    snapshot: &Snapshot,
+) -> Result<SnapshotMark, stanchion_snap::Error> {
+    let mark = SnapshotMark::from(&snapshot.metadata);
+    if mark.index > 0 {
+        snapshots.save(mark.term, mark.index, &snapshot.encode())?;
+    }
+    Ok(mark)
 }
 
 /// Converts the members to raft's configuration.
@@ -114,18 +131,18 @@ fn has_other_access(own: &ReadTxn, disk: &Arc<dyn Disk>, received: &Path) -> Res
 }
 
 /// Moves the database to `db.disputed`, or to `db.disputed.<index>` if that exists.
-pub(crate) fn keep_disputed(disk: &dyn Disk, db: &Path, index: u64) -> std::io::Result<()> {
+pub(crate) fn keep_disputed(disk: &dyn Disk, db: &Path, index: u64) -> Result<(), BootError> {
     let mut kept = db.with_extension("disputed");
-    if disk.exists(&kept)? {
+    if disk.exists(&kept).map_err(at(db))? {
         kept = db.with_extension(format!("disputed.{index}"));
     }
-    if disk.exists(db)? {
+    if disk.exists(db).map_err(at(db))? {
         tracing::error!(
             kept = %kept.display(),
             remedy = "compare it with a snapshot: stanchion util snapshot diff",
             "the members have had different data, and this one needs the database of another one"
         );
-        disk.rename(db, &kept)?;
+        disk.rename(db, &kept).map_err(at(db))?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Errors of a member's start, with the remedy.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::apply::Fatal;
 use crate::older::OlderError;
@@ -150,6 +150,11 @@ pub enum BootError {
         /// Error of the system.
         source: std::io::Error,
     },
+}
+
+/// Adds the path to an error of the file system.
+pub(crate) fn at(path: &Path) -> impl Fn(std::io::Error) -> BootError + Copy {
+    move |source| BootError::Io { path: path.to_owned(), source }
 }
 
 impl From<stanchion_wal::Error> for BootError {

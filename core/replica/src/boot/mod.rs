@@ -20,11 +20,11 @@ use stanchion_wal::{
     Damage, Entry, HardState, Options, Recovery, SnapshotMark, Wal, newest_snapshot, valid_snapshots,
 };
 
-use crate::apply::{Applier, Config};
-use crate::membership::{Change, Cluster};
+use crate::apply::{Applier, Config, Fatal};
+use crate::membership::Cluster;
 use crate::repair::{Journal, read_log_end};
-use crate::snapshot::{UNLISTED, conf_state, contradicts, keep_disputed, of_image};
-use crate::{is_mutant, older};
+use crate::snapshot::{UNLISTED, conf_state, contradicts, keep_disputed, of_image, save_file};
+use crate::{is_mutant, older, small_file};
 
 mod base;
 mod error;
@@ -35,7 +35,7 @@ mod restored;
 mod short_log;
 
 pub use error::BootError;
-pub(crate) use error::WAYS_BACK;
+pub(crate) use error::{WAYS_BACK, at};
 pub use founding::{Bootstrap, Identity, NewCluster};
 pub(crate) use founding::{ENTRY_CONF_CHANGE, append_changes};
 pub use move_log::move_log;
@@ -143,18 +143,27 @@ impl Booted {
     #[must_use]
     pub fn committed_members(&self) -> Cluster {
         let mut cluster = self.applier.cluster().clone();
-        let committed = self.applier.applied().index + 1..=self.start.hard_state.commit;
-        for entry in &self.start.entries {
-            if entry.kind != ENTRY_CONF_CHANGE || !committed.contains(&entry.index) {
-                continue;
-            }
-            // The applier stops at an unreadable entry and reports it.
-            let Ok((_, change)) = Change::read(entry.data.clone()) else { break };
-            if cluster.check(&change, usize::MAX).is_ok() {
-                cluster.apply(&change);
-            }
-        }
+        // The applier stops at an unreadable entry and reports it.
+        let _ = self.replay_changes(&mut cluster, self.start.hard_state.commit, usize::MAX);
         cluster
+    }
+
+    /// Adds the changes of the members that the applier lacks, up to the entry `commit`.
+    pub(crate) fn replay_changes(
+        &self,
+        cluster: &mut Cluster,
+        commit: u64,
+        max_learners: usize,
+    ) -> Result<(), Fatal> {
+        let unapplied = self.applier.applied().index + 1..=commit;
+        let mut changes = self
+            .start
+            .entries
+            .iter()
+            .filter(|it| it.kind == ENTRY_CONF_CHANGE && unapplied.contains(&it.index));
+        changes.try_for_each(|it| {
+            cluster.replay(&it.data, max_learners).map_err(|what| Fatal::Entry { index: it.index, what })
+        })
     }
 }
 
@@ -191,35 +200,20 @@ pub fn boot(
     Boot { disk, layout, config, options, wal_options, bootstrap, leaves_cluster: false }.run()
 }
 
-/// Same as [`boot`], before [`force_new_cluster`](crate::force::force_new_cluster). The log may lack its newest records, because
-/// no other member relies on them any more.
-///
-/// # Errors
-/// Those of [`boot`].
-pub fn boot_alone(
-    disk: Arc<dyn Disk>,
-    layout: &Layout,
-    config: Config,
-    options: &StoreSettings,
-    wal_options: Options,
-    bootstrap: &Bootstrap,
-) -> Result<Booted, BootError> {
-    Boot { disk, layout, config, options, wal_options, bootstrap, leaves_cluster: true }.run()
-}
-
 /// Arguments of [`boot`].
-struct Boot<'a> {
-    disk: Arc<dyn Disk>,
-    layout: &'a Layout,
-    config: Config,
-    options: &'a StoreSettings,
-    wal_options: Options,
-    bootstrap: &'a Bootstrap,
-    leaves_cluster: bool,
+pub(crate) struct Boot<'a> {
+    pub(crate) disk: Arc<dyn Disk>,
+    pub(crate) layout: &'a Layout,
+    pub(crate) config: Config,
+    pub(crate) options: &'a StoreSettings,
+    pub(crate) wal_options: Options,
+    pub(crate) bootstrap: &'a Bootstrap,
+    /// [`force_new_cluster`](crate::force::force_new_cluster) follows. No other member then relies on the log's newest records.
+    pub(crate) leaves_cluster: bool,
 }
 
 impl Boot<'_> {
-    fn run(self) -> Result<Booted, BootError> {
+    pub(crate) fn run(self) -> Result<Booted, BootError> {
         if stanchion_wal::exists(&*self.disk, &self.layout.wal)? {
             self.restart()
         } else {
@@ -230,13 +224,10 @@ impl Boot<'_> {
     }
 
     fn create(self, identity: Identity) -> Result<Booted, BootError> {
-        let snapshots = self.layout.snap.clone();
-        let made = self.disk.create_dir_all(&snapshots, DIR_MODE);
-        made.map_err(|source| BootError::Io { path: snapshots, source })?;
+        self.disk.create_dir_all(&self.layout.snap, DIR_MODE).map_err(at(&self.layout.snap))?;
         // Without its log, a member does not know its votes and the entries that it has acknowledged.
         let without_log = |found: String| BootError::MissingLog { wal: self.layout.wal.clone(), found };
-        let names = self.disk.list(&self.layout.snap);
-        let names = names.map_err(|source| BootError::Io { path: self.layout.snap.clone(), source })?;
+        let names = self.disk.list(&self.layout.snap).map_err(at(&self.layout.snap))?;
         if let Some(name) = names.into_iter().find(|name| name.ends_with(".snap")) {
             return Err(without_log(format!("the snapshot {}", self.layout.snap.join(name).display())));
         }
@@ -248,11 +239,7 @@ impl Boot<'_> {
         }
         if self.options.checksums.is_some() && exists(&*self.disk, &self.layout.log_end)? {
             // It belongs to a former log, which may have had the same ids.
-            let removed = self
-                .disk
-                .remove_file(&self.layout.log_end)
-                .and_then(|()| self.disk.sync_dir(&self.layout.member));
-            removed.map_err(|source| BootError::Io { path: self.layout.log_end.clone(), source })?;
+            small_file::remove(&*self.disk, &self.layout.log_end).map_err(at(&self.layout.log_end))?;
         }
         let snapshots = self.open_snapshots()?;
         let metadata = Metadata { node_id: Some(identity.member_id), cluster_id: Some(identity.cluster_id) };
@@ -418,8 +405,7 @@ impl Boot<'_> {
             drop(store);
             let journal = Journal::open(self.disk.clone(), self.layout);
             if is_contradicted || journal.has_differed() {
-                keep_disputed(&*self.disk, &self.layout.db, newest.index)
-                    .map_err(|source| BootError::Io { path: self.layout.db.clone(), source })?;
+                keep_disputed(&*self.disk, &self.layout.db, newest.index)?;
             }
         } else if !received {
             let (db, wal) = (self.layout.db.clone(), self.layout.wal.clone());
@@ -487,8 +473,7 @@ pub fn install_database(
 /// # Errors
 /// Those of the file system.
 pub fn record_snapshot(wal: &mut Wal, snapshots: &Snapshotter, snapshot: &Snapshot) -> Result<(), BootError> {
-    let mark = SnapshotMark::from(&snapshot.metadata);
-    snapshots.save(mark.term, mark.index, &snapshot.encode())?;
+    let mark = save_file(snapshots, snapshot)?;
     wal.save_snapshot(&mark)?;
     let HardState { term, vote, commit } = wal.hard_state();
     // A later term has no vote yet, as after any message of that term.
@@ -535,12 +520,13 @@ pub(crate) fn identity(wal: &Path, metadata: &[u8]) -> Result<Identity, BootErro
 }
 
 fn exists(disk: &dyn Disk, path: &Path) -> Result<bool, BootError> {
-    disk.exists(path).map_err(|source| BootError::Io { path: path.to_path_buf(), source })
+    disk.exists(path).map_err(at(path))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::membership::Change;
     use stanchion_disk::RealDisk;
 
     fn config() -> Config {

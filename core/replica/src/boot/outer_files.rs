@@ -10,7 +10,7 @@ use std::sync::Arc;
 use stanchion_disk::{Disk, File, LockKind, OpenOptions};
 use stanchion_snap::DIR_MODE;
 
-use super::{BootError, Layout};
+use super::{BootError, Layout, at};
 
 /// Bytes that one step of a copy moves.
 const PIECE: usize = 1 << 20;
@@ -39,7 +39,7 @@ impl Layout {
             self.own_files().into_iter().flat_map(|path| [path.to_owned(), path.with_extension("tmp")]);
         for inner in files {
             let outer = self.data_dir.join(inner.file_name().unwrap_or_default());
-            let failed = |source| BootError::Io { path: outer.clone(), source };
+            let failed = at(&outer);
             if !disk.exists(&outer).map_err(failed)? {
                 continue;
             }

@@ -11,12 +11,12 @@ use stanchion_mvcc::schema::{self, ReadRecords as _, Table, WriteRecords as _};
 use stanchion_mvcc::{Applied, RecordEditor};
 use stanchion_raft::{Snapshot, SnapshotMetadata};
 use stanchion_snap::Snapshotter;
-use stanchion_wal::{Options, SnapshotMark, Wal};
+use stanchion_wal::{Options, Wal};
 
 use super::founding::bootstrap;
 use super::{BootError, Identity, Layout, NewCluster};
 use crate::membership::{Cluster, Member, to_v2_json};
-use crate::snapshot::conf_state;
+use crate::snapshot::{conf_state, save_file};
 
 /// Makes a founder of `new_cluster` around the database at `layout.db`: replaces the members in it, and writes log and
 /// snapshot. `revisions_to_skip` lets the store go on from so many revisions later, with everything before compacted.
@@ -57,14 +57,11 @@ pub fn restore_member(
     let nameless = members.into_iter().map(|member| Member { name: String::new(), ..member });
     let cluster = Cluster::new(nameless, []);
     let (conf_state, Applied { index, term }) = (conf_state(&cluster), applied);
-    let mark = SnapshotMark { index, term, conf_state: Some(conf_state.encode().into()) };
     let snapshot = Snapshot {
         data: to_v2_json(&cluster, None).into(),
         metadata: SnapshotMetadata { conf_state, index, term },
     };
-    let (snapshots, _) = Snapshotter::open(disk, &layout.snap)?;
-    snapshots.save(term, index, &snapshot.encode())?;
-    wal.save_snapshot(&mark)?;
+    wal.save_snapshot(&save_file(&Snapshotter::open(disk, &layout.snap)?.0, &snapshot)?)?;
     wal.close()?;
     Ok(identity)
 }

@@ -13,7 +13,7 @@ use stanchion_wal::{EntryRef, HardState, SnapshotMark, Wal};
 use crate::consensus::{AppendWork, Truncation};
 use crate::is_mutant;
 use crate::repair::LogEnd;
-use crate::snapshot::of_image;
+use crate::snapshot::{of_image, save_file};
 
 impl Truncation {
     /// Commits the store before the log is truncated. `keep_from` comes from
@@ -31,8 +31,7 @@ impl Truncation {
     /// # Errors
     /// Those of the file system.
     pub fn save_file(&mut self, snapshots: &Snapshotter) -> Result<(), stanchion_snap::Error> {
-        let metadata = &self.snapshot.metadata;
-        snapshots.save(metadata.term, metadata.index, &self.snapshot.encode())?;
+        save_file(snapshots, &self.snapshot)?;
         self.has_file = true;
         Ok(())
     }
@@ -253,8 +252,7 @@ impl LogWriter {
 
     /// Saves the snapshot file, then its record in the log. Every valid record thus has a file.
     fn save_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), LogError> {
-        let metadata = &snapshot.metadata;
-        self.snapshots.save(metadata.term, metadata.index, &snapshot.encode())?;
+        save_file(&self.snapshots, snapshot)?;
         self.record_snapshot(snapshot)
     }
 

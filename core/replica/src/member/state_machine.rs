@@ -203,8 +203,7 @@ impl StateMachine {
         let is_contradicted = compared.transpose()? == Some(true);
         let begins_dispute = !std::mem::replace(&mut self.has_kept_database, is_disputed) && is_disputed;
         if begins_dispute || is_contradicted {
-            keep_disputed(&*files.disk, &files.layout.db, index)
-                .map_err(|source| BootError::Io { path: files.layout.db.clone(), source })?;
+            keep_disputed(&*files.disk, &files.layout.db, index)?;
         }
         install_database(&files.snapshots, &files.layout, index)?;
         let (store, recovered) = Store::open_with(files.disk.clone(), &files.layout.db, &files.options)?;

@@ -203,6 +203,18 @@ impl Cluster {
         if taken { Err(ChangeError::PeerUrlExists) } else { Ok(()) }
     }
 
+    /// Applies the change in the `data` of a log entry, unless the members refuse it.
+    ///
+    /// # Errors
+    /// Those of [`Change::read`].
+    pub(crate) fn replay(&mut self, data: &Bytes, max_learners: usize) -> Result<(), String> {
+        let (_, change) = Change::read(data.clone())?;
+        if self.check(&change, max_learners).is_ok() {
+            self.apply(&change);
+        }
+        Ok(())
+    }
+
     /// Applies a checked change. Applying it again during a replay of the log has no effect.
     pub fn apply(&mut self, change: &Change) {
         match change {

@@ -4,7 +4,7 @@
 //! The log takes the copy like a leader's snapshot: it keeps its later entries if it contains the copy's last one, and
 //! otherwise continues from there. The repair stays pending until the end of the swap, so a crash repeats that.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use stanchion_mvcc::{Recovered, Store};
@@ -13,7 +13,7 @@ use stanchion_snap::{DIR_MODE, Receiver, Snapshotter};
 use super::voter::Log;
 use super::{Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, difference, set_database_aside};
 use crate::apply::stored_cluster;
-use crate::boot::{BootError, Booted, Layout, record_snapshot};
+use crate::boot::{BootError, Booted, Layout, at, record_snapshot};
 use crate::snapshot::{keep_disputed, of_image};
 use crate::space::disk::FULL_BELOW;
 use crate::supervisor::Outcome;
@@ -59,7 +59,7 @@ impl Recipient {
     pub fn receive(&self) -> Result<Receiver, BootError> {
         let Start { disk, layout, .. } = &self.start;
         // The damage may be the deletion of this directory.
-        disk.create_dir_all(&layout.snap, DIR_MODE).map_err(failed(&layout.snap))?;
+        disk.create_dir_all(&layout.snap, DIR_MODE).map_err(at(&layout.snap))?;
         Ok(self.snapshots.receive_database(UNCHECKED)?)
     }
 
@@ -109,7 +109,7 @@ impl Recipient {
         };
         if let Some(part) = part {
             tracing::warn!(part, "the donor's database differs from the sound data of this member");
-            keep_disputed(&**disk, &layout.db, copy.applied().index).map_err(failed(&layout.db))?;
+            keep_disputed(&**disk, &layout.db, copy.applied().index)?;
         }
         Ok(None)
     }
@@ -119,7 +119,7 @@ impl Start {
     /// Replaces the database by the checked copy, if that exists and the repair is pending.
     pub(super) fn swap(&self, journal: &mut Journal, now: Now) -> Result<(), BootError> {
         let (Start { disk, layout, .. }, path) = (self, self.layout.fetched());
-        if journal.pending().is_none() || !disk.exists(&path).map_err(failed(&path))? {
+        if journal.pending().is_none() || !disk.exists(&path).map_err(at(&path))? {
             return Ok(());
         }
         let Log { mut wal, snapshots, mark, .. } = Log::open(self)?;
@@ -134,13 +134,13 @@ impl Start {
         let Ok((snapshot, is_verified, size)) = opened else { return Ok(()) };
         // No majority has confirmed a database without checksums.
         if journal.has_differed() || !is_verified {
-            keep_disputed(&**disk, &layout.db, snapshot.metadata.index).map_err(failed(&layout.db))?;
+            keep_disputed(&**disk, &layout.db, snapshot.metadata.index)?;
         }
         set_database_aside(&**disk, layout, now.free >= size.saturating_add(SPACE_LEFT))?;
         if snapshot.metadata.index > mark.index && !crate::is_mutant!(FetchedWithoutRecord) {
             record_snapshot(&mut wal, &snapshots, &snapshot)?;
         }
-        disk.rename(&path, &layout.db).and_then(|()| disk.sync_dir(&layout.snap)).map_err(failed(&path))?;
+        disk.rename(&path, &layout.db).and_then(|()| disk.sync_dir(&layout.snap)).map_err(at(&path))?;
         journal.close(Part::Database, Remedy::Fetched)
     }
 
@@ -160,8 +160,4 @@ impl Start {
 
 fn unfit(reason: impl std::fmt::Display) -> RepairError {
     RepairError::Unfit(reason.to_string())
-}
-
-fn failed(path: &Path) -> impl FnOnce(std::io::Error) -> BootError {
-    move |source| BootError::Io { path: PathBuf::from(path), source }
 }

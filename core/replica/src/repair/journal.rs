@@ -14,7 +14,7 @@ use sha1::{Digest as _, Sha1};
 use stanchion_disk::{Disk, OpenOptions};
 use stanchion_wal::Entry;
 
-use crate::boot::{BootError, Layout};
+use crate::boot::{BootError, Layout, at};
 use crate::small_file;
 use crate::supervisor::{Damage, Finding};
 
@@ -234,8 +234,7 @@ impl Journal {
         let drafts = (1..=REPAIR_FILES).map(|number| layout.snap.join(format!("db.tmp.{number}")));
         let paths: Vec<_> = drafts.chain([layout.wal.join("1.tmp")]).collect();
         let created = paths.iter().try_for_each(|path| {
-            super::ignore_missing(disk.open(path, OpenOptions::create()).map(drop))
-                .map_err(|source| BootError::Io { path: path.clone(), source })
+            super::ignore_missing(disk.open(path, OpenOptions::create()).map(drop)).map_err(at(path))
         });
         paths.iter().for_each(|path| _ = disk.remove_file(path));
         created
@@ -422,8 +421,7 @@ impl Journal {
         let Some((disk, Layout { repairs: path, .. })) = &self.files else { return Ok(()) };
         let json = serde_json::to_string(&self.contents).expect("a journal has a JSON form");
         let text = format!("{json}\n{}\n", checksum(&json));
-        small_file::write(&**disk, path, text.as_bytes())
-            .map_err(|source| BootError::Io { path: path.clone(), source })
+        small_file::write(&**disk, path, text.as_bytes()).map_err(at(path))
     }
 }
 

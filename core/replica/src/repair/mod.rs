@@ -40,9 +40,9 @@ pub use log_end::{LogEnd, read_log_end};
 pub use rebuild::Rebuild;
 
 use crate::apply::{Config, Fatal};
-use crate::boot::{BootError, Booted, Bootstrap, Layout, boot, boot_alone};
+use crate::boot::{Boot, BootError, Booted, Bootstrap, Layout, at};
 use crate::membership::Cluster;
-use crate::snapshot::{keep_disputed, of_image};
+use crate::snapshot::{keep_disputed, of_image, save_file};
 use crate::supervisor::{Damage, Finding};
 use voter::Log;
 
@@ -118,7 +118,7 @@ pub enum RepairError {
     Unfit(String),
 }
 
-/// The arguments of [`boot`], and the limits of repairs.
+/// The arguments of [`boot`](crate::boot::boot), and the limits of repairs.
 #[derive(Clone, Debug)]
 pub struct Start {
     /// The disk.
@@ -158,7 +158,7 @@ pub struct Opened {
 }
 
 impl Start {
-    /// Opens the member like [`boot`], and does the repairs that need no other member. `journal` gets the findings and repairs.
+    /// Opens the member like [`boot`](crate::boot::boot), and does the repairs that need no other member. `journal` gets the findings and repairs.
     ///
     /// # Errors
     /// [`RepairError`].
@@ -166,8 +166,7 @@ impl Start {
         journal.renew(now.seconds)?;
         if !stanchion_wal::exists(&*self.disk, &self.layout.wal).map_err(BootError::from)? {
             if journal.has_differed() {
-                let db = self.layout.former_snap().join("db");
-                keep_disputed(&*self.disk, &db, 0).map_err(|source| BootError::Io { path: db, source })?;
+                keep_disputed(&*self.disk, &self.layout.former_snap().join("db"), 0)?;
             }
             let booted = self.boot()?;
             journal.begin_member()?;
@@ -217,21 +216,15 @@ impl Start {
             let has_database = self.disk.metadata(&self.layout.db).is_ok_and(|file| file.len > 0);
             let error = match self.swap(journal, now).and_then(|()| self.boot()) {
                 Ok(booted) => {
-                    return Ok(self.finish(
-                        booted,
-                        journal,
-                        has_database || repaired.contains(&Part::Database),
-                        now,
-                    )?);
+                    let is_known = has_database || repaired.contains(&Part::Database);
+                    return Ok(self.finish(booted, journal, is_known, now)?);
                 }
                 Err(error) => error,
             };
             let (part, what) = self.record(journal, error, now)?;
             if repaired.contains(&part) {
-                return Err(RepairError::BadDisk {
-                    what,
-                    repairs: journal.repairs_within_a_day(now.seconds),
-                });
+                let repairs = journal.repairs_within_a_day(now.seconds);
+                return Err(RepairError::BadDisk { what, repairs });
             } else if part == Part::Log {
                 continue;
             }
@@ -282,15 +275,9 @@ impl Start {
     }
 
     fn boot(&self) -> Result<Booted, BootError> {
-        let boot = if self.is_forced { boot_alone } else { boot };
-        boot(
-            self.disk.clone(),
-            &self.layout,
-            self.config.clone(),
-            &self.options,
-            self.wal_options,
-            &self.bootstrap,
-        )
+        let Start { layout, options, bootstrap, .. } = self;
+        let (disk, config, wal_options) = (self.disk.clone(), self.config.clone(), self.wal_options);
+        Boot { disk, layout, config, options, wal_options, bootstrap, leaves_cluster: self.is_forced }.run()
     }
 
     /// Records an error if it is damage, and returns the pending finding. Returns other errors.
@@ -313,8 +300,7 @@ impl Start {
     /// Drops the entries of the log that the database has.
     fn salvage_log(&self, journal: &Journal, what: String, now: Now) -> Result<(), RepairError> {
         let Self { disk, layout, .. } = self;
-        let exists =
-            disk.exists(&layout.db).map_err(|source| BootError::Io { path: layout.db.clone(), source })?;
+        let exists = disk.exists(&layout.db).map_err(at(&layout.db))?;
         let opened = exists.then(|| {
             let (store, _) = Store::open_with(disk.clone(), &layout.db, &self.options)?;
             Ok::<_, stanchion_mvcc::Error>((of_image(&store.read())?, store.is_verified()))
@@ -335,13 +321,7 @@ impl Start {
             Salvaged::read(&**disk, &layout.wal, mark.id(), end.as_ref()).map_err(BootError::from)?;
         let salvaged = salvaged.ok_or(RepairError::NeedsNewId { what })?;
         let write = || {
-            if mark.index > 0 {
-                Snapshotter::open(disk.clone(), &layout.snap)?.0.save(
-                    mark.term,
-                    mark.index,
-                    &snapshot.encode(),
-                )?;
-            }
+            save_file(&Snapshotter::open(disk.clone(), &layout.snap)?.0, &snapshot)?;
             Ok::<_, BootError>(salvaged.write(disk, &layout.wal, &mark, now.free >= SPACE_LEFT)?)
         };
         Ok(write()?)
@@ -420,9 +400,7 @@ fn set_database_aside(disk: &dyn Disk, layout: &Layout, keep: bool) -> Result<()
     } else {
         ignore_missing(disk.remove_file(&broken)).and_then(|()| ignore_missing(disk.remove_file(&layout.db)))
     };
-    removed
-        .and_then(|()| disk.sync_dir(&layout.snap))
-        .map_err(|source| BootError::Io { path: layout.db.clone(), source })
+    removed.and_then(|()| disk.sync_dir(&layout.snap)).map_err(at(&layout.db))
 }
 
 /// Whether an error of a member's database is damage. No release writes another version of the file format. The store creates

@@ -93,7 +93,7 @@ impl Rebuild {
         journal.renew(now.seconds)?;
         journal.record(Event::new(now.seconds, Part::Database, "an operator has ordered a rebuild"))?;
         if journal.has_differed() {
-            keep_disputed(&**disk, &layout.db, applied.index).map_err(|source| self.failed(source))?;
+            keep_disputed(&**disk, &layout.db, applied.index)?;
         }
         set_database_aside(&**disk, layout, now.free >= SPACE_LEFT)?;
         let renamed = disk.rename(&self.path(), &layout.db).and_then(|()| disk.sync_dir(&layout.snap));

@@ -11,8 +11,7 @@ use serde::{Deserialize, Serialize};
 use stanchion_disk::Disk;
 use stanchion_snap::DIR_MODE;
 
-use crate::boot::{BootError, Bootstrap, Identity, Layout, NewCluster, move_log};
-
+use crate::boot::{BootError, Bootstrap, Identity, Layout, NewCluster, at, move_log};
 use crate::small_file::{self, parent};
 
 /// Maximum size of the file in bytes.
@@ -155,10 +154,6 @@ fn rescue_disputed(disk: &dyn Disk, layout: &Layout) -> io::Result<()> {
 
 fn has_files(disk: &dyn Disk, dir: &Path) -> Result<bool, BootError> {
     Ok(disk.exists(dir).map_err(at(dir))? && !disk.list(dir).map_err(at(dir))?.is_empty())
-}
-
-fn at(path: &Path) -> impl FnOnce(io::Error) -> BootError {
-    |source| BootError::Io { path: path.to_owned(), source }
 }
 
 #[cfg(test)]

@@ -13,8 +13,9 @@ use stanchion_replica::boot::{Layout, NewCluster, move_log, record_snapshot, res
 use stanchion_replica::membership::auto::set_aside;
 use stanchion_replica::repair::{Event, Journal, Part, Remedy};
 use stanchion_replica::small_file;
+use stanchion_replica::snapshot::save_file;
 use stanchion_snap::{DIR_MODE, Snapshotter};
-use stanchion_wal::{Options, Position, Prepare, Salvaged, SegmentName, SnapshotMark, Wal, newest_snapshot};
+use stanchion_wal::{Options, Position, Prepare, Salvaged, SegmentName, Wal, newest_snapshot};
 
 use crate::util::backup::now_ms;
 use crate::util::draft::Draft;
@@ -85,14 +86,7 @@ impl Step {
         match self {
             Step::CutLog(end) => cut_log(&**disk, &layout.wal, *end)?,
             Step::DropCovered(salvaged, snapshot) => {
-                let mark = SnapshotMark::from(&snapshot.metadata);
-                if mark.index > 0 {
-                    Snapshotter::open(disk.clone(), &layout.snap)?.0.save(
-                        mark.term,
-                        mark.index,
-                        &snapshot.encode(),
-                    )?;
-                }
+                let mark = save_file(&Snapshotter::open(disk.clone(), &layout.snap)?.0, snapshot)?;
                 // Each salvage removes the segments that the previous one has kept.
                 keep_broken_segments(&**disk, &layout.wal)?;
                 salvaged.write(disk, &layout.wal, &mark, true)?;
