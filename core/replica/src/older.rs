@@ -15,8 +15,7 @@ use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{ENTRY_NORMAL, Entry, SnapshotMark};
 
-use crate::apply::v2::{self, V2};
-use crate::apply::{Applier, Request, Undecodable};
+use crate::apply::{Applier, Request, Undecodable, v2};
 use crate::boot::ENTRY_CONF_CHANGE;
 use crate::membership::{Cluster, Member};
 
@@ -49,28 +48,17 @@ struct Store {
 /// Reasons for an unreadable v2 store.
 #[derive(Debug, thiserror::Error)]
 pub enum OlderError {
-    /// The file is not a `raftpb.Snapshot`.
-    #[error("the snapshot cannot be read: {0}")]
-    Envelope(String),
     /// The snapshot file cannot be read.
     #[error(transparent)]
     File(#[from] stanchion_snap::Error),
-    /// The snapshot file does not contain a v2 store.
+    /// The snapshot file does not contain a valid v2 store.
     #[error("the snapshot's v2 store cannot be read: {0}")]
-    Store(#[from] serde_json::Error),
+    Store(String),
     /// A later log entry cannot be read.
     #[error("log entry {index} has an unreadable membership change: {what}")]
     Entry {
         /// Index of the entry.
         index: u64,
-        /// Cause.
-        what: String,
-    },
-    /// A member in the store cannot be read.
-    #[error("member {id} in the snapshot's v2 store is invalid: {what}")]
-    Member {
-        /// Member id as stored.
-        id: String,
         /// Cause.
         what: String,
     },
@@ -81,18 +69,13 @@ pub enum OlderError {
 /// # Errors
 /// [`OlderError`].
 pub fn members_of_snapshot(data: &[u8]) -> Result<Cluster, OlderError> {
-    let store: Store = serde_json::from_slice(data)?;
+    let store: Store = serde_json::from_slice(data).map_err(invalid)?;
     let empty = Node::default();
     let top = store.root.child("0").unwrap_or(&empty);
-    let mut members = Vec::new();
-    for (id, node) in top.child("members").unwrap_or(&empty).entries() {
-        members.push(read_member(id, node)?);
-    }
-    let mut removed = Vec::new();
-    for (id, _) in top.child("removed_members").unwrap_or(&empty).entries() {
-        removed.push(read_id(id)?);
-    }
-    Ok(Cluster::new(members, removed))
+    let entries = |name| top.child(name).unwrap_or(&empty).entries();
+    let members = entries("members").map(|(id, node)| read_member(id, node));
+    let removed = entries("removed_members").map(|(id, _)| read_id(id));
+    Ok(Cluster::new(members.collect::<Result<Vec<_>, _>>()?, removed.collect::<Result<Vec<_>, _>>()?))
 }
 
 /// Members at a snapshot record of the log. The list is empty before the first record. `None` if the record's
@@ -106,13 +89,16 @@ pub fn members_at(snapshots: &Snapshotter, mark: &SnapshotMark) -> Result<Option
     }
     let (found, _) = snapshots.load_newest_of(&[(mark.term, mark.index)])?;
     let Some(file) = found else { return Ok(None) };
-    let snapshot =
-        stanchion_raft::Snapshot::decode(file.data).map_err(|e| OlderError::Envelope(e.to_string()))?;
+    let snapshot = stanchion_raft::Snapshot::decode(file.data).map_err(invalid)?;
     members_of_snapshot(&snapshot.data).map(Some)
 }
 
+fn invalid(cause: impl ToString) -> OlderError {
+    OlderError::Store(cause.to_string())
+}
+
 fn read_id(id: &str) -> Result<u64, OlderError> {
-    u64::from_str_radix(id, 16).map_err(|e| OlderError::Member { id: id.to_owned(), what: e.to_string() })
+    u64::from_str_radix(id, 16).map_err(|error| invalid(format!("member {id}: {error}")))
 }
 
 fn read_member(id: &str, node: &Node) -> Result<Member, OlderError> {
@@ -123,7 +109,7 @@ fn read_member(id: &str, node: &Node) -> Result<Member, OlderError> {
         #[serde(rename = "isLearner", default)]
         is_learner: bool,
     }
-    let wrong = |what: String| OlderError::Member { id: id.to_owned(), what };
+    let wrong = |what: String| invalid(format!("member {id}: {what}"));
     let raft = node.child("raftAttributes").ok_or_else(|| wrong("it has no raftAttributes".to_owned()))?;
     let raft: RaftAttributes = serde_json::from_str(&raft.value).map_err(|e| wrong(e.to_string()))?;
     // Missing until the member has published its attributes.
@@ -165,7 +151,7 @@ pub fn follow(
 /// Name and client URLs that an entry publishes, in the form of 3.5 or of current releases.
 fn published(data: Bytes) -> Result<Option<(u64, Attributes)>, String> {
     let request = match v2::read(data.clone()).map_err(|Undecodable(what)| what)? {
-        Some(V2::Request(Request::MemberAttributes(request))) => request,
+        Some(Request::MemberAttributes(request)) => request,
         Some(_) => return Ok(None),
         None => match RaftRequest::parse(data).map_err(|e| e.to_string())?.request {
             Some((RequestKind::ClusterMemberAttrSet, bytes)) => {

@@ -92,10 +92,12 @@ pub enum Fatal {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Undecodable(pub(crate) String);
 
-/// Either kind of error, inside the apply functions.
+/// Reason why a read or a write has no result.
 #[derive(Debug)]
-pub(crate) enum Failure {
+pub enum Failure {
+    /// The request is invalid for the current state.
     Refused(ApplyError),
+    /// Error of the store.
     Store(stanchion_mvcc::Error),
 }
 

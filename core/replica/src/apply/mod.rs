@@ -33,20 +33,18 @@ use stanchion_mvcc::{Applied, KeyRange, Recovered, Store, WriteTxn, Written};
 pub use auth::{AuthReply, TokenChange};
 pub use deferral::{Deferral, DeferredTxn};
 pub use effect::{Effect, Reply};
-pub use error::{ApplyError, Fatal};
+pub use error::{ApplyError, Failure, Fatal};
 pub use kv::range_options;
-pub use txn::{ReadFailure, fails, read_txn};
+pub use txn::{fails, read_txn};
 
 use crate::is_mutant;
 use crate::member::lease_hash;
 use crate::membership::{Change, Cluster, RequestIds};
 use auth::AuthRequest;
 use damaged::Leases;
-use error::Failure;
 pub(crate) use error::Undecodable;
 use state::conf_state_record;
 pub(crate) use state::stored_cluster;
-use v2::V2;
 
 /// Settings of an [`Applier`].
 #[derive(Clone, Debug)]
@@ -133,10 +131,7 @@ impl Request {
             RequestKind::ClusterVersionSet => Request::ClusterVersion(read(kind, bytes)?),
             RequestKind::ClusterMemberAttrSet => Request::MemberAttributes(read(kind, bytes)?),
             RequestKind::DowngradeInfoSet => Request::Downgrade(read(kind, bytes)?),
-            RequestKind::V2 => match v2::meaning_of(bytes)? {
-                V2::Request(request) => request,
-                V2::Nothing => Request::Nothing,
-            },
+            RequestKind::V2 => v2::meaning_of(bytes)?,
             // A request for tests of etcd, which never has an effect.
             RequestKind::DowngradeVersionTest => Request::Nothing,
             _ => Request::Auth(AuthRequest::decode(kind, bytes)?),
@@ -211,7 +206,11 @@ impl Applier {
         }
         let fatal = |Undecodable(what)| Fatal::Entry { index, what };
         if let Some(request) = v2::read(data.clone()).map_err(fatal)? {
-            return self.apply_v2(now_ms, applied, request).map(|()| None);
+            // The proposer has run an older release, so no call waits for the effect.
+            if let Err(failure) = self.execute(now_ms, applied, &request, &mut Effect::silent()) {
+                self.refused(applied, failure)?;
+            }
+            return Ok(None);
         }
         let parsed = RaftRequest::parse(data).map_err(|e| fatal(Undecodable(e.to_string())))?;
         let id = parsed.id();
@@ -230,19 +229,6 @@ impl Applier {
             effect.result = Err(ApplyError::NoSpace);
         }
         Ok(Some(effect))
-    }
-
-    /// Applies an entry of an older release. Its proposer has stopped, so no call waits for it.
-    fn apply_v2(&mut self, now_ms: u64, applied: Applied, request: V2) -> Result<(), Fatal> {
-        let V2::Request(request) = request else {
-            self.store.set_applied(applied);
-            return Ok(());
-        };
-        let mut effect = Effect::silent();
-        if let Err(failure) = self.execute(now_ms, applied, &request, &mut effect) {
-            self.refused(applied, failure)?;
-        }
-        Ok(())
     }
 
     /// Whether this member may refuse a request for its own damage, because no other one applies it.

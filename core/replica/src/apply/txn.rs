@@ -6,7 +6,6 @@
 
 use std::cmp::Ordering;
 
-use bytes::Bytes;
 use stanchion_api::txn::{MAX_MESSAGE_LEVELS, Operation, Txn};
 use stanchion_api::{etcdserverpb as pb, mvccpb, quota};
 use stanchion_mvcc::{KeyMeta, KeyRange, RangeOptions, RangeResult, ReadTxn, WriteTxn};
@@ -50,12 +49,12 @@ impl View for ReadTxn {
 /// Runs a transaction that contains only ranges. Response headers contain only the revision.
 ///
 /// # Errors
-/// [`ReadFailure`].
+/// [`Failure`].
 pub fn read_txn(
     image: &mut ReadTxn,
     request: &pb::TxnRequest,
     deferral: &mut Deferral,
-) -> Result<pb::TxnResponse, ReadFailure> {
+) -> Result<pb::TxnResponse, Failure> {
     let succeeded = all_hold(image, &request.compare, |_, _| None)?;
     let operations = if succeeded { &request.success } else { &request.failure };
     let revision = image.revision();
@@ -63,7 +62,7 @@ pub fn read_txn(
     for operation in operations {
         let Some(Request::RequestRange(request)) = &operation.request else {
             let what = "an operation that is no range, in a transaction that only reads".to_owned();
-            return Err(ReadFailure::Refused(ApplyError::Unknown { what }));
+            return Err(Failure::Refused(ApplyError::Unknown { what }));
         };
         let mut options = kv::range_options(request)?;
         options.revision = image.check_revision_in_txn(options.revision)?;
@@ -79,32 +78,6 @@ pub fn read_txn(
 pub fn fails(image: &mut ReadTxn, compares: &[pb::Compare]) -> bool {
     let mut short = compares.iter().filter(|compare| compare.range_end.is_empty());
     short.any(|compare| matches!(holds(image, compare), Ok(false)))
-}
-
-/// Reason for a failed read.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadFailure {
-    /// The request is invalid for the current state.
-    #[error(transparent)]
-    Refused(#[from] ApplyError),
-    /// Error of the store.
-    #[error(transparent)]
-    Store(stanchion_mvcc::Error),
-}
-
-impl From<Failure> for ReadFailure {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Refused(refusal) => ReadFailure::Refused(refusal),
-            Failure::Store(error) => ReadFailure::Store(error),
-        }
-    }
-}
-
-impl From<stanchion_mvcc::Error> for ReadFailure {
-    fn from(error: stanchion_mvcc::Error) -> Self {
-        Failure::from(error).into()
-    }
 }
 
 /// Executes a decoded transaction. `row` begins with it, and its nested transactions follow.
@@ -307,32 +280,21 @@ fn holds(txn: &mut impl View, compare: &pb::Compare) -> Result<bool, Failure> {
 }
 
 pub(super) fn holds_for(pair: &mvccpb::KeyValue, compare: &pb::Compare) -> bool {
-    let operand = compare.target_union.as_ref();
-    let number =
-        |stored: i64, pick: fn(&TargetUnion) -> Option<i64>| stored.cmp(&operand.and_then(pick).unwrap_or(0));
-    let ordering = match CompareTarget::try_from(compare.target) {
-        Ok(CompareTarget::Version) => number(pair.version, |u| match u {
-            TargetUnion::Version(n) => Some(*n),
-            _ => None,
-        }),
-        Ok(CompareTarget::Create) => number(pair.create_revision, |u| match u {
-            TargetUnion::CreateRevision(n) => Some(*n),
-            _ => None,
-        }),
-        Ok(CompareTarget::Mod) => number(pair.mod_revision, |u| match u {
-            TargetUnion::ModRevision(n) => Some(*n),
-            _ => None,
-        }),
-        Ok(CompareTarget::Lease) => number(pair.lease, |u| match u {
-            TargetUnion::Lease(n) => Some(*n),
-            _ => None,
-        }),
-        Ok(CompareTarget::Value) => match operand {
-            Some(TargetUnion::Value(value)) => pair.value.cmp(value),
-            _ => pair.value.cmp(&Bytes::new()),
-        },
+    use {CompareTarget as Target, TargetUnion as Operand};
+    let ordering = match (Target::try_from(compare.target), &compare.target_union) {
+        (Ok(Target::Version), Some(Operand::Version(it))) => pair.version.cmp(it),
+        (Ok(Target::Create), Some(Operand::CreateRevision(it))) => pair.create_revision.cmp(it),
+        (Ok(Target::Mod), Some(Operand::ModRevision(it))) => pair.mod_revision.cmp(it),
+        (Ok(Target::Lease), Some(Operand::Lease(it))) => pair.lease.cmp(it),
+        (Ok(Target::Value), Some(Operand::Value(it))) => pair.value.cmp(it),
+        // An operand of another kind counts as zero, or as empty.
+        (Ok(Target::Version), _) => pair.version.cmp(&0),
+        (Ok(Target::Create), _) => pair.create_revision.cmp(&0),
+        (Ok(Target::Mod), _) => pair.mod_revision.cmp(&0),
+        (Ok(Target::Lease), _) => pair.lease.cmp(&0),
+        (Ok(Target::Value), _) => pair.value.len().cmp(&0),
         // An unknown target compares as equal.
-        Err(_) => Ordering::Equal,
+        (Err(_), _) => Ordering::Equal,
     };
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),

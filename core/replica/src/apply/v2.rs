@@ -27,18 +27,9 @@ struct V2Request {
 const FIRST_TAG: u8 = 1 << 3;
 const METHODS: [&str; 5] = ["PUT", "POST", "DELETE", "QGET", "SYNC"];
 
-/// Meaning of a v2 request for the members.
-#[derive(Debug)]
-pub(crate) enum V2 {
-    /// An equivalent current request.
-    Request(Request),
-    /// No effect.
-    Nothing,
-}
-
-/// Decodes a v2 request; `None` for other entries. The forms cannot be confused: where a v2 request has its
+/// Decodes a v2 request as the equivalent current one; `None` for other entries. The forms cannot be confused: where a v2 request has its
 /// method, a current one has a message, and no method is a valid message.
-pub(crate) fn read(data: Bytes) -> Result<Option<V2>, Undecodable> {
+pub(crate) fn read(data: Bytes) -> Result<Option<Request>, Undecodable> {
     if data.first() != Some(&FIRST_TAG) {
         return Ok(None);
     }
@@ -49,26 +40,24 @@ pub(crate) fn read(data: Bytes) -> Result<Option<V2>, Undecodable> {
 }
 
 /// Meaning of an encoded v2 request.
-pub(crate) fn meaning_of(request: Bytes) -> Result<V2, Undecodable> {
+pub(crate) fn meaning_of(request: Bytes) -> Result<Request, Undecodable> {
     let request = V2Request::decode(request);
     meaning(&request.map_err(|e| Undecodable(format!("its v2 request cannot be decoded: {e}")))?)
 }
 
-fn meaning(request: &V2Request) -> Result<V2, Undecodable> {
+fn meaning(request: &V2Request) -> Result<Request, Undecodable> {
     if request.method != "PUT" {
-        return Ok(V2::Nothing);
+        return Ok(Request::Nothing);
     }
     if request.path == "/0/version" {
-        return Ok(V2::Request(Request::ClusterVersion(ClusterVersionSetRequest {
-            ver: request.value.clone(),
-        })));
+        return Ok(Request::ClusterVersion(ClusterVersionSetRequest { ver: request.value.clone() }));
     }
     let id = request.path.strip_prefix("/0/members/").and_then(|path| path.strip_suffix("/attributes"));
-    let Some(id) = id else { return Ok(V2::Nothing) };
+    let Some(id) = id else { return Ok(Request::Nothing) };
     let wrong = || Undecodable(format!("its v2 request publishes {:?} at {}", request.value, request.path));
     let member_id = u64::from_str_radix(id, 16).map_err(|_| wrong())?;
     let member_attributes = Some(attributes(&request.value).ok_or_else(wrong)?);
-    Ok(V2::Request(Request::MemberAttributes(ClusterMemberAttrSetRequest { member_id, member_attributes })))
+    Ok(Request::MemberAttributes(ClusterMemberAttrSetRequest { member_id, member_attributes }))
 }
 
 /// Decodes the attributes that a member has published as JSON.
@@ -105,14 +94,14 @@ mod tests {
         let path = "/0/members/249a333af4fe0c78/attributes";
         let value = r#"{"name":"n1","clientURLs":["http://127.0.0.1:24790"]}"#;
         match read(entry("PUT", path, value)).unwrap() {
-            Some(V2::Request(Request::MemberAttributes(request))) => {
+            Some(Request::MemberAttributes(request)) => {
                 assert_eq!(request.member_id, 0x249a_333a_f4fe_0c78);
                 assert_eq!(request.member_attributes.unwrap().name, "n1");
             }
             other => panic!("{other:?}"),
         }
         match read(entry("PUT", "/0/version", "3.5.0")).unwrap() {
-            Some(V2::Request(Request::ClusterVersion(request))) => assert_eq!(request.ver, "3.5.0"),
+            Some(Request::ClusterVersion(request)) => assert_eq!(request.ver, "3.5.0"),
             other => panic!("{other:?}"),
         }
     }
@@ -120,7 +109,7 @@ mod tests {
     #[test]
     fn other_v2_data_is_nothing_and_requests_of_today_are_none() {
         for (method, path) in [("PUT", "/1/a"), ("SYNC", ""), ("DELETE", "/0/version"), ("QGET", "/1")] {
-            assert!(matches!(read(entry(method, path, "v")), Ok(Some(V2::Nothing))), "{method} {path}");
+            assert!(matches!(read(entry(method, path, "v")), Ok(Some(Request::Nothing))), "{method} {path}");
         }
         let put = pb::PutRequest { key: "PUT".into(), value: "PUT".into(), ..Default::default() };
         let header = pb::RequestHeader { id: 7, ..Default::default() };

@@ -5,24 +5,15 @@ use sha1::{Digest as _, Sha1};
 /// Id of an initial member, derived from its peer URLs (in any order) and the cluster's token.
 #[must_use]
 pub fn bootstrap_member_id(peer_urls: &[String], cluster_token: &str) -> u64 {
-    member_id(peer_urls, cluster_token)
+    let mut urls = peer_urls.to_vec();
+    urls.sort_unstable();
+    hash_of((urls.concat() + cluster_token).as_bytes())
 }
 
 /// Id of a member that is added to a running cluster at `unix_seconds`.
 #[must_use]
 pub fn added_member_id(peer_urls: &[String], unix_seconds: u64) -> u64 {
-    member_id(peer_urls, &unix_seconds.to_string())
-}
-
-fn member_id(peer_urls: &[String], salt: &str) -> u64 {
-    let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
-    urls.sort_unstable();
-    let mut hash = Sha1::new();
-    for url in urls {
-        hash.update(url);
-    }
-    hash.update(salt);
-    first_eight_bytes(hash)
+    bootstrap_member_id(peer_urls, &unix_seconds.to_string())
 }
 
 /// Id of a cluster, derived from the ids of its initial members (in any order).
@@ -30,16 +21,11 @@ fn member_id(peer_urls: &[String], salt: &str) -> u64 {
 pub fn cluster_id(member_ids: &[u64]) -> u64 {
     let mut ids = member_ids.to_vec();
     ids.sort_unstable();
-    let mut hash = Sha1::new();
-    for id in ids {
-        hash.update(id.to_be_bytes());
-    }
-    first_eight_bytes(hash)
+    hash_of(&ids.into_iter().flat_map(u64::to_be_bytes).collect::<Vec<_>>())
 }
 
-fn first_eight_bytes(hash: Sha1) -> u64 {
-    let digest = hash.finalize();
-    digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
+fn hash_of(bytes: &[u8]) -> u64 {
+    u64::from_be_bytes(*Sha1::digest(bytes).first_chunk().expect("SHA-1 has 20 bytes"))
 }
 
 /// Generator of request ids that are unique in the cluster. An id has 16 bits of the member's id, 40 bits of

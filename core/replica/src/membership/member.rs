@@ -12,7 +12,7 @@ pub struct ChangeContext {
     #[serde(flatten)]
     pub member: Member,
     /// Whether the change promotes a learner. The other fields of `member` are then ignored.
-    #[serde(rename = "isPromote", default, skip_serializing_if = "is_false")]
+    #[serde(rename = "isPromote", default, skip_serializing_if = "std::ops::Not::not")]
     pub is_promote: bool,
 }
 
@@ -30,12 +30,6 @@ impl ChangeContext {
     pub fn from_json(bytes: &[u8]) -> Result<Self, String> {
         serde_json::from_slice(bytes).map_err(|e| e.to_string())
     }
-}
-
-// serde passes a reference.
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "the signature serde calls")]
-fn is_false(flag: &bool) -> bool {
-    !flag
 }
 
 #[cfg(test)]

@@ -131,6 +131,6 @@ mod tests {
         assert!(members_of_snapshot(b"{").is_err());
         let nameless = br#"{"Root":{"Children":{"0":{"Children":{"members":{"Children":{"zz":{}}}}}}}}"#;
         let refused = members_of_snapshot(nameless).unwrap_err().to_string();
-        assert_eq!(refused, "member zz in the snapshot's v2 store is invalid: it has no raftAttributes");
+        assert_eq!(refused, "the snapshot's v2 store cannot be read: member zz: it has no raftAttributes");
     }
 }

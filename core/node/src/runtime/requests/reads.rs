@@ -9,7 +9,7 @@ use stanchion_api::etcdserverpb::request_op::Request;
 use stanchion_api::etcdserverpb::response_op::Response;
 use stanchion_api::mvccpb::KeyValue;
 use stanchion_mvcc::{DeferredRows, KeyRange, RangeOptions, RangeResult, Store};
-use stanchion_replica::apply::{Deferral, DeferredTxn, ReadFailure, Reply, fails, range_options, read_txn};
+use stanchion_replica::apply::{Deferral, DeferredTxn, Failure, Reply, fails, range_options, read_txn};
 
 use crate::runtime::requests::deferred;
 use crate::runtime::requests::replies::{encode, error_of};
@@ -109,10 +109,10 @@ pub(crate) async fn keep_trimming_cache(store: Weak<StoreCell>) {
 }
 
 /// Converts a read error into etcd's error.
-pub(crate) fn read_failed(shared: &Shared, failure: ReadFailure) -> RpcError {
+pub(crate) fn read_failed(shared: &Shared, failure: Failure) -> RpcError {
     match failure {
-        ReadFailure::Refused(refusal) => error_of(refusal),
-        ReadFailure::Store(error) => shared.refusal_of(&error),
+        Failure::Refused(refusal) => error_of(refusal),
+        Failure::Store(error) => shared.refusal_of(&error),
     }
 }
 
