@@ -8,7 +8,7 @@ use super::BootError;
 use crate::membership::{ChangeContext, Member, bootstrap_member_id, cluster_id};
 
 /// Ids of a member. They are written into its log at creation and never change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     /// Id of the member.
     pub member_id: u64,

@@ -56,7 +56,7 @@ impl Confirmation {
 }
 
 /// The current confirmation, and its changes.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Confirmations {
     /// Time from a request to the end of its confirmation.
     period: Duration,
@@ -68,12 +68,7 @@ pub(super) struct Confirmations {
 
 impl Confirmations {
     pub(super) fn new(election_timeout: Duration) -> Confirmations {
-        Confirmations {
-            period: election_timeout / 2,
-            newest: None,
-            current: Confirmation::default(),
-            has_changed: false,
-        }
+        Confirmations { period: election_timeout / 2, ..Confirmations::default() }
     }
 
     /// Takes raft's answer to a request for a read index. The requests of reads have longer contexts.

@@ -32,7 +32,7 @@ const FORWARDED_BYTES: usize = 256 << 10;
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Proposals that raft has not accepted yet.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Proposals {
     /// Maximum time that a request waits.
     timeout: Duration,
@@ -47,13 +47,7 @@ pub(super) struct Proposals {
 
 impl Proposals {
     pub(super) fn new(timeout: Duration) -> Proposals {
-        Proposals {
-            timeout,
-            now: Duration::ZERO,
-            requests: Vec::new(),
-            decisions: Vec::new(),
-            changes: Vec::new(),
-        }
+        Proposals { timeout, ..Proposals::default() }
     }
 
     /// Drops the requests that have timed out.

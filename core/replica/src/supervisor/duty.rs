@@ -1,6 +1,7 @@
 //! The form of a duty, and the state that all duties share.
 
 use std::collections::VecDeque;
+use std::fmt::Debug;
 use std::time::Duration;
 
 use stanchion_raft::Role;
@@ -17,7 +18,7 @@ use crate::boot::Identity;
 use crate::space::disk::DiskAlarm;
 
 /// The work of one duty: a sequence of jobs that its timer starts.
-pub(super) trait Task {
+pub(super) trait Task: Debug + Send {
     /// Begins the work, because the timer has expired or because something has changed.
     fn begin(&mut self, cx: &mut Context<'_>) -> Next;
 
@@ -46,9 +47,10 @@ impl Next {
 }
 
 /// The progress of a member's start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The files are open, and raft runs.
+    #[default]
     Opened,
     /// The cluster knows the member's name and client URLs.
     Joined,
@@ -59,7 +61,7 @@ pub(super) enum Stage {
 }
 
 /// The state that several duties use.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) identity: Identity,
     pub(super) stage: Stage,
@@ -98,34 +100,6 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(identity: Identity, peers: Peers) -> State {
-        State {
-            identity,
-            stage: Stage::Opened,
-            is_published: false,
-            is_stopping: false,
-            peers,
-            asks_for_leadership: false,
-            health: health::Verdict::default(),
-            transfer: None,
-            pause: Pause::default(),
-            findings: Findings::default(),
-            fetch: Progress::Idle,
-            waits: WaitLog::default(),
-            laggards: Laggards::default(),
-            disk_alarm: DiskAlarm::default(),
-            is_disputed: false,
-            alone_at: 0,
-            other_revision: None,
-            is_covered: false,
-            covering_log: None,
-            scrubs: 0,
-            refused_donations: 0,
-            expects_damage: false,
-            exit: None,
-        }
-    }
-
     /// Adds a finding. Returns whether it is new.
     pub(super) fn add_finding(&mut self, finding: Finding) -> bool {
         if self.findings.worst().is_none() {

@@ -25,10 +25,10 @@ const STEP_PAUSE: Duration = Duration::from_millis(100);
 const SHORT_LOG: &str =
     "its disk has gone back in time; it catches up under the next leader, for example after 'move-leader'";
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Rounds {
     name: String,
-    reconciler: Reconciler,
+    pub(super) reconciler: Reconciler,
     running: Running,
     has_begun: bool,
     /// The last descriptor with its waits, while it says that no leader has been there.
@@ -81,30 +81,12 @@ impl Task for Rounds {
 
 impl Rounds {
     pub(super) fn new(settings: Settings) -> Rounds {
-        let name = settings.name.clone();
-        Rounds {
-            name,
-            reconciler: Reconciler::new(settings),
-            running: Running::Barrier,
-            has_begun: false,
-            founding: None,
-            short_log: ShortLog::default(),
-        }
-    }
-
-    /// See [`Reconciler::yields`].
-    pub(super) fn yields(&self) -> bool {
-        self.reconciler.yields()
+        Rounds { name: settings.name.clone(), reconciler: Reconciler::new(settings), ..Rounds::default() }
     }
 
     /// See [`Reconciler::delays_start`].
     pub(super) fn delays_start(&self, local: &Local) -> bool {
         matches!(local.list, Some(Ok(_))) && self.reconciler.delays_start()
-    }
-
-    /// See [`Reconciler::remove_second_cluster`].
-    pub(super) fn remove_second_cluster(&mut self, id: u64) -> bool {
-        self.reconciler.remove_second_cluster(id)
     }
 
     /// Corrects the descriptor as soon as there is a leader. Until the next round, a founder that has lost its log could take

@@ -24,7 +24,7 @@ mod timers;
 mod verdict;
 mod versions;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 pub use stanchion_condition::{Condition, Damage, Disk, Diversion, Phase, Sickness};
@@ -60,46 +60,47 @@ pub struct Supervisor {
     actions: VecDeque<Action>,
 }
 
-/// The private state of each duty.
+/// The private state of each duty. Those with a field of their own also take inputs between their steps.
 #[derive(Debug)]
 struct Tasks {
     health: health::Health,
-    survey: survey::Survey,
-    repair: damage::Repair,
-    fetch: fetch::Fetch,
-    scrub: damage::Scrub,
-    disk_alarm: space::DiskAlarmTask,
     membership: membership::Rounds,
-    quorum: quorum::QuorumLog,
     comparison: comparison::Comparison,
     versions: versions::Versions,
-    downgrade: versions::Downgrade,
-    store_check: leader_checks::StoreCheck,
-    compaction_check: leader_checks::CompactionCheck,
-    compaction: space::Compaction,
-    quota: space::Quota,
-    shrink: space::Shrink,
+    others: BTreeMap<Duty, Box<dyn Task>>,
 }
 
 impl Tasks {
+    fn new(config: &Config, memory: Memory) -> Tasks {
+        Tasks {
+            health: health::Health::default(),
+            membership: membership::Rounds::new(config.membership.clone().unwrap_or_default()),
+            comparison: comparison::Comparison::new(memory),
+            versions: versions::Versions::default(),
+            others: BTreeMap::from([
+                (Duty::Survey, Box::new(survey::Survey) as Box<dyn Task>),
+                (Duty::Repair, Box::<damage::Repair>::default()),
+                (Duty::Fetch, Box::<fetch::Fetch>::default()),
+                (Duty::Scrub, Box::new(damage::Scrub)),
+                (Duty::DiskAlarm, Box::<space::DiskAlarmTask>::default()),
+                (Duty::Quorum, Box::<quorum::QuorumLog>::default()),
+                (Duty::Downgrade, Box::new(versions::Downgrade)),
+                (Duty::StoreCheck, Box::<leader_checks::StoreCheck>::default()),
+                (Duty::CompactionCheck, Box::<leader_checks::CompactionCheck>::default()),
+                (Duty::Compaction, Box::new(space::Compaction::new(config.retention))),
+                (Duty::Quota, Box::new(space::Quota::new(config))),
+                (Duty::Shrink, Box::new(space::Shrink)),
+            ]),
+        }
+    }
+
     fn of(&mut self, duty: Duty) -> &mut dyn Task {
         match duty {
             Duty::Health => &mut self.health,
-            Duty::Survey => &mut self.survey,
-            Duty::Repair => &mut self.repair,
-            Duty::Fetch => &mut self.fetch,
-            Duty::Scrub => &mut self.scrub,
-            Duty::DiskAlarm => &mut self.disk_alarm,
             Duty::Membership => &mut self.membership,
-            Duty::Quorum => &mut self.quorum,
             Duty::Comparison => &mut self.comparison,
             Duty::Versions => &mut self.versions,
-            Duty::Downgrade => &mut self.downgrade,
-            Duty::StoreCheck => &mut self.store_check,
-            Duty::CompactionCheck => &mut self.compaction_check,
-            Duty::Compaction => &mut self.compaction,
-            Duty::Quota => &mut self.quota,
-            Duty::Shrink => &mut self.shrink,
+            _ => &mut **self.others.get_mut(&duty).expect("each duty has a task"),
         }
     }
 }
@@ -108,28 +109,10 @@ impl Supervisor {
     /// Creates the supervisor of a member that has opened its files. Its first deadline is `now`.
     #[must_use]
     pub fn new(now: Duration, identity: Identity, config: Config, memory: Memory) -> Supervisor {
-        let tasks = Tasks {
-            health: health::Health::default(),
-            survey: survey::Survey,
-            repair: damage::Repair::default(),
-            fetch: fetch::Fetch::default(),
-            scrub: damage::Scrub,
-            disk_alarm: space::DiskAlarmTask::default(),
-            membership: membership::Rounds::new(config.membership.clone().unwrap_or_default()),
-            quorum: quorum::QuorumLog::default(),
-            comparison: comparison::Comparison::new(memory),
-            versions: versions::Versions::default(),
-            downgrade: versions::Downgrade,
-            store_check: leader_checks::StoreCheck::default(),
-            compaction_check: leader_checks::CompactionCheck::default(),
-            compaction: space::Compaction::new(config.retention),
-            quota: space::Quota::new(&config),
-            shrink: space::Shrink,
-        };
-        let mut state = State::new(identity, Peers::new(Some(identity), config.election_timeout));
-        state.is_disputed = memory.was_disputed;
-        state.alone_at = memory.alone_at;
-        state.disk_alarm.is_raised = memory.has_disk_alarm;
+        let (tasks, peers) =
+            (Tasks::new(&config, memory), Peers::new(Some(identity), config.election_timeout));
+        let mut state = State { identity, peers, alone_at: memory.alone_at, ..State::default() };
+        (state.is_disputed, state.disk_alarm.is_raised) = (memory.was_disputed, memory.has_disk_alarm);
         let mut timers = Timers::default();
         timers.start(now, Stage::Opened, &config);
         if memory.had_damage && config.scrub_interval.is_some() {
@@ -244,7 +227,7 @@ impl Supervisor {
     /// Takes an operator's order to remove the member `id`. Returns true if `id` names a second cluster of the same list. The order
     /// is then done, and needs no change of the membership.
     pub fn handle_removal(&mut self, id: u64) -> bool {
-        self.tasks.membership.remove_second_cluster(id)
+        self.tasks.membership.reconciler.remove_second_cluster(id)
     }
 
     /// Chooses the voter that takes over from the leader `leaving`, which stops or is removed. `connected` has the other
@@ -287,7 +270,7 @@ impl Supervisor {
     /// See [`Condition::yields`].
     #[must_use]
     pub fn yields(&self) -> bool {
-        self.tasks.membership.yields()
+        self.tasks.membership.reconciler.yields()
     }
 
     /// Whether the member drops the leader's entries. Its database hangs, so they would fill its memory, and a majority stores

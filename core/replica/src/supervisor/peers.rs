@@ -78,7 +78,7 @@ pub(super) enum Absence<'a> {
 }
 
 /// The last answers of the peers, by URL.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Peers {
     /// The ids of this member. A member with a damaged log may not know them.
     identity: Option<Identity>,
@@ -97,16 +97,7 @@ pub(super) struct Peers {
 
 impl Peers {
     pub(super) fn new(identity: Option<Identity>, election_timeout: Duration) -> Peers {
-        let validity = 2 * round_limit(election_timeout);
-        Peers {
-            identity,
-            validity,
-            election_timeout,
-            answers: BTreeMap::new(),
-            probes: BTreeMap::new(),
-            starts: BTreeMap::new(),
-            connected: Vec::new(),
-        }
+        Peers { identity, validity: 2 * round_limit(election_timeout), election_timeout, ..Peers::default() }
     }
 
     /// Time after a change of this member's condition by which each peer has seen it, or has stopped on older evidence.

@@ -10,7 +10,7 @@ use crate::space::AutoCompaction;
 const FIRST_SCRUB: Duration = Duration::from_secs(300);
 
 /// A recurring piece of work. The [module](super) has a table of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Duty {
     /// Reads and checks all files.
     Scrub,

@@ -84,7 +84,7 @@ pub enum Step {
 }
 
 /// State of a running member with `--auto-join` or `--leader-priority`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Reconciler {
     settings: Settings,
     /// The term of the last round.
@@ -110,21 +110,7 @@ impl Reconciler {
     /// Creates the state of a member that starts.
     #[must_use]
     pub fn new(settings: Settings) -> Reconciler {
-        let (current_since, absent_since, placement, rivals, waits) = Default::default();
-        let (term, current_rounds, is_forked) = (0, 0, false);
-        Reconciler {
-            settings,
-            term,
-            current_since,
-            current_rounds,
-            absent_since,
-            placement,
-            rivals,
-            is_forked,
-            is_copy: false,
-            doubt: None,
-            waits,
-        }
+        Reconciler { settings, ..Reconciler::default() }
     }
 
     /// The descriptor to show. `list` is `None` without `--auto-join`.
