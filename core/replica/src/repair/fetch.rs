@@ -11,24 +11,14 @@ use stanchion_mvcc::{Recovered, Store};
 use stanchion_snap::{DIR_MODE, Receiver, Snapshotter};
 
 use super::voter::Log;
-use super::{Journal, Now, Part, Remedy, RepairError, SPACE_LEFT, Start, difference, set_database_aside};
+use super::{Journal, Now, Part, Remedy, SPACE_LEFT, Start, difference, set_database_aside};
 use crate::apply::stored_cluster;
 use crate::boot::{BootError, Booted, Layout, at, record_snapshot};
 use crate::snapshot::{keep_disputed, of_image};
-use crate::space::disk::FULL_BELOW;
 use crate::supervisor::Outcome;
 
 /// The index under which a copy is received. No snapshot has it, and no truncation of the log removes its file.
 const UNCHECKED: u64 = u64::MAX;
-
-/// Checks that a disk with `free` bytes does not count as full with a peer's database of `size` bytes next to the own one.
-///
-/// # Errors
-/// [`RepairError::NoSpace`].
-pub fn check_space(size: u64, free: u64) -> Result<(), RepairError> {
-    let needed = size.saturating_add(FULL_BELOW);
-    if free < needed { Err(RepairError::NoSpace { needed }) } else { Ok(()) }
-}
 
 /// The files of a running member, for [`Job::Fetch`](crate::supervisor::Job::Fetch).
 #[derive(Debug)]
@@ -70,7 +60,7 @@ impl Recipient {
         let outcome = match self.find_difference(receiver, size, own) {
             Ok(Some(part)) => Outcome::Differs(part),
             Ok(None) => self.snapshots.install_database(UNCHECKED, Layout::FETCHED).into(),
-            Err(error) => Outcome::Failed(error.to_string()),
+            Err(reason) => Outcome::Failed(reason),
         };
         if !matches!(outcome, Outcome::Done) {
             self.start.discard_copy(&self.snapshots);
@@ -85,14 +75,10 @@ impl Recipient {
         Outcome::Done
     }
 
-    fn find_difference(
-        &self,
-        receiver: Receiver,
-        size: u64,
-        own: &Store,
-    ) -> Result<Option<String>, RepairError> {
+    fn find_difference(&self, receiver: Receiver, size: u64, own: &Store) -> Result<Option<String>, String> {
         let Start { disk, layout, .. } = &self.start;
-        let (copy, recovered) = self.start.open_checked(&receiver.finish(size).map_err(BootError::from)?)?;
+        let (copy, recovered) =
+            self.start.open_checked(&receiver.finish(size).map_err(|error| error.to_string())?)?;
         if stored_cluster(&copy.read()).map_err(unfit)?.member(self.member_id).is_none() {
             return Err(unfit("it does not know this member"));
         }
@@ -109,7 +95,7 @@ impl Recipient {
         };
         if let Some(part) = part {
             tracing::warn!(part, "the donor's database differs from the sound data of this member");
-            keep_disputed(&**disk, &layout.db, copy.applied().index)?;
+            keep_disputed(&**disk, &layout.db, copy.applied().index).map_err(|error| error.to_string())?;
         }
         Ok(None)
     }
@@ -153,11 +139,11 @@ impl Start {
     }
 
     /// Opens a database for reading, and compares all of it with its checksums if it has any.
-    fn open_checked(&self, path: &Path) -> Result<(Store, Recovered), RepairError> {
+    fn open_checked(&self, path: &Path) -> Result<(Store, Recovered), String> {
         Store::open_with(self.disk.clone(), path, &self.read_only()).map_err(unfit)
     }
 }
 
-fn unfit(reason: impl std::fmt::Display) -> RepairError {
-    RepairError::Unfit(reason.to_string())
+fn unfit(reason: impl std::fmt::Display) -> String {
+    format!("the new database is refused: {reason}")
 }

@@ -212,7 +212,7 @@ impl Journal {
     }
 
     /// Replaces a file that could not be read by one with that finding.
-    pub(super) fn renew(&mut self, seconds: u64) -> Result<(), BootError> {
+    pub fn renew(&mut self, seconds: u64) -> Result<(), BootError> {
         let Some(fault) = self.fault.take() else { return Ok(()) };
         let what =
             format!("{fault}; earlier findings are lost, and a rebuild may apply writes that were refused");

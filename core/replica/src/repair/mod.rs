@@ -20,7 +20,6 @@ mod difference;
 mod fetch;
 mod journal;
 mod log_end;
-mod rebuild;
 mod voter;
 
 use std::collections::BTreeSet;
@@ -33,11 +32,10 @@ use stanchion_snap::Snapshotter;
 use stanchion_wal::{Options, Replay, SEGMENT_SIZE, Salvaged, SnapshotMark, newest_snapshot};
 
 pub(crate) use access::StoredAccess;
-pub use fetch::{Recipient, check_space};
+pub use fetch::Recipient;
 pub(crate) use journal::OUTVOTED;
 pub use journal::{Event, Journal, PENDING, Part, Remedy};
 pub use log_end::{LogEnd, read_log_end};
-pub use rebuild::Rebuild;
 
 use crate::apply::{Config, Fatal};
 use crate::boot::{Boot, BootError, Booted, Bootstrap, Layout, at};
@@ -104,18 +102,6 @@ pub enum RepairError {
         /// Path of the database.
         db: PathBuf,
     },
-    /// The disk cannot take a second database. The repair waits.
-    #[error(
-        "the repair needs {} MB of free disk space, because the damaged database stays until its replacement is checked",
-        needed.div_ceil(1_000_000)
-    )]
-    NoSpace {
-        /// The necessary free bytes.
-        needed: u64,
-    },
-    /// A received database does not fit. Another attempt may succeed.
-    #[error("the new database is refused: {0}")]
-    Unfit(String),
 }
 
 /// The arguments of [`boot`](crate::boot::boot), and the limits of repairs.

@@ -69,6 +69,21 @@ pub fn has_room_to_donate(free: u64, size: u64, in_use: u64) -> bool {
     free >= FULL_BELOW + (2 * in_use).saturating_sub(size)
 }
 
+/// Checks that a disk with `free` bytes does not count as full with a peer's database of `size` bytes next to the own one.
+///
+/// # Errors
+/// The reason why the repair waits.
+pub fn check_repair(size: u64, free: u64) -> Result<(), String> {
+    let needed = size.saturating_add(FULL_BELOW);
+    let (mb, why) =
+        (needed.div_ceil(1_000_000), "the damaged database stays until its replacement is checked");
+    if free < needed {
+        Err(format!("the repair needs {mb} MB of free disk space, because {why}"))
+    } else {
+        Ok(())
+    }
+}
+
 /// A change of this member's alarm `NOSPACE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AlarmStep {

@@ -8,7 +8,8 @@ use stanchion_condition::Condition;
 use super::duty::{Context, Next, Task};
 use super::{Exit, Job, Outcome, PeerStatus, damage, survey};
 use crate::membership::replacement::called;
-use crate::repair::{Part, check_space};
+use crate::repair::Part;
+use crate::space::disk::check_repair;
 
 /// Time for which a copy waits for the member's turn to leave. The log grows meanwhile, because it must continue the copy.
 const HOLD: Duration = Duration::from_secs(60);
@@ -83,7 +84,7 @@ impl Fetch {
     fn choose_donor(&self, cx: &Context<'_>) -> Result<(u64, String), String> {
         let rank = |status: &PeerStatus| (self.failures.get(&status.member_id), status.leads);
         let (url, status) = donors(cx)?.into_iter().min_by_key(|(_, it)| rank(it)).expect("there is a donor");
-        check_space(status.size, cx.local.free.unwrap_or(u64::MAX)).map_err(|error| error.to_string())?;
+        check_repair(status.size, cx.local.free.unwrap_or(u64::MAX))?;
         Ok((status.member_id, url.to_owned()))
     }
 }

@@ -1,7 +1,7 @@
 //! Check of the damage that members have found in their files.
 
 use stanchion_member::condition::Damage::{Disputed, Log};
-use stanchion_replica::repair::check_space;
+use stanchion_replica::space::disk::check_repair;
 
 use super::finding::{Finding, Severity};
 use crate::damage::Damage;
@@ -109,7 +109,7 @@ fn lack_of_space(cluster: &Cluster, damage: &Damage) -> Option<String> {
     let free = own.metrics()?.value("stanchion_disk_free_bytes")?;
     let peers = cluster.answers().filter(|(seen, _)| seen.member.id != own.member.id);
     let size = peers.map(|(_, answer)| answer.status.db_size).max()?;
-    let lack = check_space(size.try_into().ok()?, free as u64).err()?;
+    let lack = check_repair(size.try_into().ok()?, free as u64).err()?;
     Some(format!(
         "free some space on its disk, and keep its database: {lack}; a defragmentation of the others can lower that"
     ))

@@ -14,7 +14,6 @@ mod import_v2;
 mod log;
 mod migrate;
 mod output;
-mod rebuild;
 mod recover;
 mod restore;
 mod status;
@@ -111,7 +110,7 @@ enum Command {
     Migrate(migrate::Migrate),
     /// Replaces the damaged database of a stopped member from its continuous backup, without a lost write.
     #[command(after_help = "Example:\n  etcdutl rebuild --data-dir default.etcd --from /mnt/backup")]
-    Rebuild(rebuild::Rebuild),
+    Rebuild(recover::rebuild::Rebuild),
     /// Makes a stopped member start again if its peers cannot repair it.
     ///
     /// The command examines the files, chooses the way that loses least, and prints that plan with its losses. It acts only
@@ -196,7 +195,7 @@ pub(crate) fn run(program: &'static str, args: &[OsString], tools: Tools) -> Res
         Command::Hashkv { file, rev } => hashkv::run(&mut context, file, *rev),
         Command::ImportV2(import) => import_v2::run(&mut context, import),
         Command::Migrate(migrate) => migrate::run(&context, migrate),
-        Command::Rebuild(rebuild) => rebuild::run(&context, rebuild),
+        Command::Rebuild(rebuild) => recover::rebuild::run(&context, rebuild),
         Command::Recover(recover) => recover::run(&mut context, recover),
         Command::Restore(restore) => restore::archived::run(&context, restore),
         Command::Snapshot(Snapshot::Diff { first, second }) => diff::run(&mut context, [first, second]),

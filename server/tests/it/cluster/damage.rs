@@ -616,8 +616,11 @@ async fn a_single_member_names_damaged_keys_and_is_rebuilt_from_its_archive() {
         !refused.status.success() && String::from_utf8_lossy(&refused.stderr).contains("--accept-damage")
     );
     assert!(restore(&["--accept-damage"]).status.success());
+    let damaged = std::fs::read(file(member, "member/snap/db")).unwrap();
     let rebuilt = rebuild();
     assert!(rebuilt.status.success(), "{}", String::from_utf8_lossy(&rebuilt.stderr));
+    assert!(std::fs::read(file(member, "member/snap/db.former.1")).unwrap() == damaged);
+    assert!(!file(member, "member/snap/rebuild.part").exists());
     member.start();
     assert_eq!(get(member, "account").await.as_deref(), Some(BALANCE));
     assert_eq!(get(member, "last").await.as_deref(), Some("write"));

@@ -7,14 +7,12 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb::Metadata;
 use stanchion_disk::Disk;
 use stanchion_mvcc::Applied;
-use stanchion_replica::boot::{BootError, Identity, Layout};
+use stanchion_replica::boot::{Identity, Layout};
 use stanchion_replica::repair::read_log_end;
 use stanchion_wal::{
     Damage, ENTRY_NORMAL, Entry, Error, Position, Record, Records, SegmentName, SnapshotMark,
     newest_snapshot, verify,
 };
-
-use crate::util::rebuild::MemberLog;
 
 /// The reason why a member does not start with its log.
 #[derive(Debug)]
@@ -115,7 +113,7 @@ impl Log {
         &self.entries[self.entries.partition_point(|entry| entry.index <= index)..]
     }
 
-    fn at(&self, index: u64) -> Option<&Entry> {
+    pub(super) fn at(&self, index: u64) -> Option<&Entry> {
         self.entries_after(index.checked_sub(1)?).first().filter(|entry| entry.index == index)
     }
 
@@ -163,18 +161,4 @@ fn check(disk: &Arc<dyn Disk>, layout: &Layout) -> Result<(), Error> {
     verify(disk.clone(), &layout.wal, mark.index, mark.term)?;
     read_log_end(&**disk, layout)
         .map_or(Ok(()), |end| end.check(disk.clone(), &layout.wal, &mut || true).map(drop))
-}
-
-impl MemberLog for Log {
-    fn cluster_id(&self) -> u64 {
-        self.identity.map_or(0, |identity| identity.cluster_id)
-    }
-
-    fn entry(&self, index: u64) -> Result<Option<stanchion_raft::Entry>, BootError> {
-        Ok(self.at(index).map(stanchion_raft::Entry::from))
-    }
-
-    fn continues(&self, applied: Applied) -> Result<bool, BootError> {
-        Ok(self.has_entries_after(applied))
-    }
 }

@@ -6,14 +6,18 @@
 //! | module | job |
 //! |---|---|
 //! | `log`, `database` | read the files |
+//! | `archive` | writes a database from the archive |
 //! | `mend` | takes damaged values from another copy |
 //! | `plan` | chooses the way that loses least |
 //! | `step` | changes the files |
+//! | `rebuild` | the command that always takes the archive |
 
+mod archive;
 mod database;
 mod log;
 mod mend;
 mod plan;
+pub(super) mod rebuild;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -29,6 +33,7 @@ use stanchion_replica::boot::Layout;
 use stanchion_wal::SegmentName;
 
 use self::plan::Plan;
+use self::step::Step;
 use super::Context;
 use super::draft::Draft;
 use crate::archive_flags::Place;
@@ -86,7 +91,7 @@ impl Recover {
 
 pub(super) fn run(context: &mut Context, recover: &Recover) -> Result<(), Failure> {
     let layout = recover.layout();
-    let _lock = lock(context, &layout)?;
+    let _lock = lock(context, &layout, context.lock_timeout)?;
     if recover.yes {
         check_owner(&layout)?;
     }
@@ -114,25 +119,22 @@ fn recover_files(
     }
     let plan = Plan::make(context, recover, &drafted)?;
     show(context, &plan);
-    for step in plan.steps.iter().filter(|_| recover.yes) {
-        step.run(&context.disk, &layout, &drafted).map_err(|cause| {
-            error(format_args!(
-                "cannot {step}: {cause}; no file is lost, so correct that and run the command again"
-            ))
-        })?;
+    if recover.yes {
+        Step::run_all(&plan.steps, &context.disk, &layout, &drafted)?;
     }
     Ok(plan)
 }
 
-/// Locks the data directory against starts of the member. Waits for a member that its service manager has just started.
-fn lock(context: &Context, layout: &Layout) -> Result<File, Failure> {
+/// Locks the data directory against starts of the member. Waits up to `limit` for a member that its service manager
+/// has just started.
+fn lock(context: &Context, layout: &Layout, limit: Option<Duration>) -> Result<File, Failure> {
     let dir = &layout.data_dir;
     let directory = File::open(dir).map_err(|cause| {
         error(format_args!("open {}: {}; check --data-dir", dir.display(), go_text(&cause)))
     })?;
     let began = Instant::now();
     while matches!(directory.try_lock(), Err(TryLockError::WouldBlock)) || is_log_open(context, &layout.wal) {
-        if context.lock_timeout.is_some_and(|limit| began.elapsed() >= limit) {
+        if limit.is_some_and(|limit| began.elapsed() >= limit) {
             return Err(error(format_args!("another process uses {}: stop the member first", dir.display())));
         }
         std::thread::sleep(LOCK_PAUSE);

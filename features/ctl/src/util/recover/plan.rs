@@ -21,6 +21,7 @@ use stanchion_replica::repair::{Journal, Remedy, read_log_end};
 use stanchion_snap::DIR_MODE;
 use stanchion_wal::{DurableEnd, Salvaged, SnapshotId};
 
+use super::archive::write_newest;
 use super::database::{Checked, Database, add_checksums, applied_index, damaged_keys};
 use super::log::{Fault, Log};
 use super::mend::mend;
@@ -29,7 +30,6 @@ use super::{Context, Part, Recover};
 use crate::failure::{Failure, error};
 use crate::output::go_text;
 use crate::util::file::open_for_reading;
-use crate::util::rebuild::write_newest;
 use crate::util::restore::{copy_database, write_readable};
 
 /// Number of damaged keys that a plan names.

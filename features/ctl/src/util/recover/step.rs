@@ -17,6 +17,7 @@ use stanchion_replica::snapshot::save_file;
 use stanchion_snap::{DIR_MODE, Snapshotter};
 use stanchion_wal::{Options, Position, Prepare, Salvaged, SegmentName, Wal, newest_snapshot};
 
+use crate::failure::{Failure, error};
 use crate::util::backup::now_ms;
 use crate::util::draft::Draft;
 use crate::util::restore::copy_database;
@@ -82,7 +83,23 @@ pub(super) fn waiting_database(layout: &Layout) -> PathBuf {
 }
 
 impl Step {
-    pub(super) fn run(&self, disk: &Arc<dyn Disk>, layout: &Layout, draft: &Layout) -> Result {
+    /// Runs steps in their order. `draft` has the new database.
+    pub(super) fn run_all(
+        steps: &[Step],
+        disk: &Arc<dyn Disk>,
+        layout: &Layout,
+        draft: &Layout,
+    ) -> std::result::Result<(), Failure> {
+        steps.iter().try_for_each(|step| {
+            step.run(disk, layout, draft).map_err(|cause| {
+                error(format_args!(
+                    "cannot {step}: {cause}; no file is lost, so correct that and run the command again"
+                ))
+            })
+        })
+    }
+
+    fn run(&self, disk: &Arc<dyn Disk>, layout: &Layout, draft: &Layout) -> Result {
         match self {
             Step::CutLog(end) => cut_log(&**disk, &layout.wal, *end)?,
             Step::DropCovered(salvaged, snapshot) => {
@@ -120,6 +137,7 @@ impl Step {
             Step::Found(cluster) => found(disk, layout, draft, cluster)?,
             Step::CloseFindings(remedy) => {
                 let mut journal = Journal::open(disk.clone(), layout);
+                journal.renew(now_ms() / 1000)?;
                 if remedy.is_some() {
                     journal.record(Event::new(
                         now_ms() / 1000,

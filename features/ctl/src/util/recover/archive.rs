@@ -1,87 +1,29 @@
-//! `rebuild`: replaces the damaged database of a stopped member by the newest state of its archive.
+//! Writes the newest state of an archive that belongs to a member's log.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use clap::Args;
 use stanchion_backup::archive::{Archive, Point};
-use stanchion_backup::evidence::Log;
+use stanchion_backup::evidence;
 use stanchion_backup::lineage::LineageFile;
 use stanchion_backup::name::{History, Position};
 use stanchion_backup::objects::Objects;
 use stanchion_backup::replay::restore;
 use stanchion_backup::restore::{before_learners, restore_state};
 use stanchion_mvcc::Applied;
-use stanchion_raft::Entry;
-use stanchion_replica::boot::{BootError, Layout};
-use stanchion_replica::repair::{self, Now};
+use stanchion_replica::boot::Layout;
 
-use super::backup::now_ms;
-use super::{Context, log};
+use super::log::Log;
 use crate::archive_flags::Place;
 use crate::failure::{Failure, error};
+use crate::util::{Context, log};
 
 type AnyError = Box<dyn std::error::Error>;
-
-#[derive(Debug, Args)]
-pub(super) struct Rebuild {
-    /// The data directory.
-    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
-    data_dir: PathBuf,
-    /// The directory of the log, if it is not in the data directory.
-    #[arg(long, value_name = "DIR", value_hint = clap::ValueHint::DirPath)]
-    wal_dir: Option<PathBuf>,
-    #[command(flatten)]
-    place: Place,
-}
-
-/// The log that an archived state must belong to.
-pub(super) trait MemberLog {
-    fn cluster_id(&self) -> u64;
-    /// The entry at an index, if the log still has it.
-    fn entry(&self, index: u64) -> Result<Option<Entry>, BootError>;
-    /// Whether the log has all entries after `applied`.
-    fn continues(&self, applied: Applied) -> Result<bool, BootError>;
-}
-
-impl MemberLog for repair::Rebuild {
-    fn cluster_id(&self) -> u64 {
-        self.identity().cluster_id
-    }
-
-    fn entry(&self, index: u64) -> Result<Option<Entry>, BootError> {
-        repair::Rebuild::entry(self, index)
-    }
-
-    fn continues(&self, applied: Applied) -> Result<bool, BootError> {
-        repair::Rebuild::continues(self, applied)
-    }
-}
-
-pub(super) fn run(context: &Context, Rebuild { data_dir, wal_dir, place }: &Rebuild) -> Result<(), Failure> {
-    let layout = Layout::new(data_dir, wal_dir.as_deref());
-    let member = repair::Rebuild::open(context.disk.clone(), layout.clone());
-    let member = member.map_err(|cause| {
-        error(format_args!(
-            "{cause}; a rebuild needs a stopped member with a sound log. Without one, use `util recover`"
-        ))
-    })?;
-    let at = write_newest(context, place, (&layout, &member), &member.path())?;
-    // Both databases had room, so the damaged one is kept.
-    let now = Now { seconds: now_ms() / 1000, free: u64::MAX };
-    let entries =
-        member.install(applied(at), now).map_err(|cause| error(format_args!("{}: {cause}", place.from)))?;
-    log::info(
-        "rebuilt the database; the next start applies the rest of the log",
-        &[("revision", at.revision.into()), ("later-entries", entries.into())],
-    );
-    Ok(())
-}
 
 /// Writes the newest archived state of a member to `path`, and returns its last entry.
 pub(super) fn write_newest(
     context: &Context,
     place: &Place,
-    (layout, member): (&Layout, &dyn MemberLog),
+    (layout, member): (&Layout, &Log),
     path: &Path,
 ) -> Result<Position, Failure> {
     let (target, keys) = place.open()?;
@@ -92,7 +34,7 @@ pub(super) fn write_newest(
     write(context, &objects, (&mut archive, history), member, path).map_err(refused)
 }
 
-fn applied(at: Position) -> Applied {
+pub(super) fn applied(at: Position) -> Applied {
     Applied { index: at.index, term: at.term }
 }
 
@@ -100,14 +42,13 @@ fn applied(at: Position) -> Applied {
 fn own_history(
     objects: &Objects,
     archive: &Archive,
-    member: &dyn MemberLog,
+    member: &Log,
     lineage: &LineageFile,
 ) -> Result<History, AnyError> {
-    let cluster_id = member.cluster_id();
-    let unreadable = |cause: &_| log::warn("the log cannot be read", &[("error", format!("{cause}").into())]);
-    let entry = &|index| member.entry(index).inspect_err(unreadable).ok()?;
+    let cluster_id = member.identity.map_or(0, |identity| identity.cluster_id);
+    let entry = &|index| member.at(index).map(stanchion_raft::Entry::from);
     // The installation refuses a log that ends before the archive.
-    let log = Log { cluster_id, last_index: u64::MAX, entry, lineage: lineage.read()? };
+    let log = evidence::Log { cluster_id, last_index: u64::MAX, entry, lineage: lineage.read()? };
     let is_usable = |history: &History| {
         history.cluster_id == cluster_id && archive.plan_in(Some(*history), Point::Newest).is_ok()
     };
@@ -133,17 +74,17 @@ fn write(
     context: &Context,
     objects: &Objects,
     (archive, history): (&mut Archive, History),
-    member: &dyn MemberLog,
+    member: &Log,
     path: &Path,
 ) -> Result<Position, AnyError> {
     let disk = &context.disk;
     let newest = restore_state(objects, archive, (Some(history), Point::Newest), disk, path, |_| {})?.at;
     // The proof of descent needs the end of the archive. A copy of the cluster has the same entries before a cut.
-    if !member.continues(applied(newest))? {
+    if !member.has_entries_after(applied(newest)) {
         return Ok(newest);
     }
     for plan in before_learners(objects, &archive.plan_in(Some(history), Point::Newest)?)? {
-        if member.continues(applied(plan.end()))? {
+        if member.has_entries_after(applied(plan.end())) {
             disk.remove_file(path)?;
             return Ok(restore(objects, &plan, Point::Newest, disk, path, |_| {})?);
         }
