@@ -54,22 +54,30 @@ pub(crate) async fn refuse_used_ids(layout: &Layout, asker: &Asker) -> Result<()
     Ok(())
 }
 
-/// Renames the journal of a restored member to `repairs.former`, because its findings concern other files.
+/// Adds `former` to the names of the journal and the disputed databases of a restored member, so that no report speaks of them.
 ///
 /// # Errors
 /// Those of the file system.
-pub fn set_journal_aside(config: &Config) -> Result<()> {
+pub fn set_findings_aside(config: &Config) -> Result<()> {
     let layout = layout(config);
     if restored_members(&layout).is_none() {
         return Ok(());
     }
     layout.move_outer_files(&RealDisk)?;
-    if layout.repairs.exists() {
-        let former = layout.repairs.with_extension("former");
-        let renamed =
-            RealDisk.rename(&layout.repairs, &former).and_then(|()| RealDisk.sync_dir(&layout.member));
-        renamed.with_context(|| format!("{} cannot be renamed", layout.repairs.display()))?;
-        tracing::info!(path = %former.display(), "the member is restored; the journal of its former files is set aside");
+    let mut renames = vec![(layout.repairs.clone(), layout.repairs.with_extension("former"))];
+    for dir in [&layout.snap, &layout.former_snap()] {
+        let disputed =
+            RealDisk.list(dir).unwrap_or_default().into_iter().filter(|it| it.starts_with("db.disputed"));
+        for name in disputed {
+            let mut numbered = (1..).map(|number| dir.join(format!("former.{number}.{name}")));
+            renames.extend(numbered.find(|it| !it.exists()).map(|to| (dir.join(&name), to)));
+        }
+    }
+    for (from, to) in renames.into_iter().filter(|(from, _)| from.exists()) {
+        let dir = to.parent().unwrap_or(&layout.member);
+        let renamed = RealDisk.rename(&from, &to).and_then(|()| RealDisk.sync_dir(dir));
+        renamed.with_context(|| format!("{} cannot be renamed", from.display()))?;
+        tracing::info!(path = %to.display(), "the member is restored; a file about its former data is set aside");
     }
     Ok(())
 }

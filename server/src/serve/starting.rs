@@ -102,7 +102,7 @@ impl<'a> Parts<'a> {
         // The log may have appeared during the wait.
         #[cfg(feature = "tools")]
         crate::features::refuse_v2_keys(self.config).map_err(failed)?;
-        restored::set_journal_aside(self.config).map_err(failed)?;
+        restored::set_findings_aside(self.config).map_err(failed)?;
         let settings = self.runtime_config(bootstrap, initial_peers).map_err(failed)?;
         tokio::select! {
             biased;

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use stanchion_disk::Disk;
 use stanchion_mvcc::{FileError, Store, StoreSettings};
 use stanchion_snap::Snapshotter;
-use stanchion_wal::{Options, Replay, SEGMENT_SIZE, Salvaged, SnapshotMark, newest_snapshot};
+use stanchion_wal::{Options, SEGMENT_SIZE, Salvaged, SnapshotMark};
 
 pub(crate) use access::StoredAccess;
 pub use fetch::Recipient;
@@ -157,10 +157,6 @@ impl Start {
             let booted = self.boot()?;
             journal.begin_member()?;
             return Ok(Opened { booted, stall: None });
-        }
-        if journal.pending().is_some() && is_restored(&self.disk, &self.layout, &self.read_only()) {
-            // The damage concerns files that an operator has replaced.
-            journal.begin_member()?;
         }
         if self.is_forced {
             // An earlier start may have refused the same log as too short.
@@ -341,27 +337,6 @@ impl Start {
     }
 }
 
-/// Whether `member/` is as a restore has written it: the log ends with a snapshot of the first term, which no election has
-/// followed, and the database has no commit checksum.
-fn is_restored(disk: &Arc<dyn Disk>, layout: &Layout, read_only: &StoreSettings) -> bool {
-    let check = || {
-        let mark = newest_snapshot(disk, &layout.wal)?;
-        if mark.term != 1 {
-            return Ok(false);
-        }
-        // An opening would cut the log off at its damage.
-        let (recovery, entries) =
-            Replay::open(disk.clone(), &layout.wal, mark.index, mark.term)?.read_all()?;
-        Ok::<_, BootError>(
-            recovery.hard_state.term == 1
-                && entries.is_empty()
-                && !Store::open_with(disk.clone(), &layout.db, read_only)?.0.is_verified(),
-        )
-    };
-    // The repair meets the same error, and reports it.
-    check().unwrap_or(false)
-}
-
 /// Whether the voters other than `own` are a majority. Otherwise the cluster stops with this member, and cannot repair it.
 #[must_use]
 pub fn peers_can_repair(cluster: &Cluster, own: u64) -> bool {
@@ -446,28 +421,5 @@ mod tests {
         let error = BootError::from(open().unwrap_err());
         assert!(error.to_string().contains("format version 3"), "{error}");
         assert_eq!(error.damaged_part(), Some(Part::Database));
-    }
-
-    #[test]
-    fn the_search_for_a_restore_does_not_cut_a_damaged_log() {
-        use stanchion_wal::{EntryRef, HardState, Wal};
-        let (disk, layout): (Arc<dyn Disk>, _) =
-            (Arc::new(SimDisk::new(1)), Layout::new(Path::new("/m"), None));
-        disk.create_dir_all(&layout.member, 0o700).unwrap();
-        let wal_options = Options::default().segment_size(1 << 20);
-        let mut wal = Wal::create(disk.clone(), &layout.wal, b"", wal_options).unwrap();
-        let entries: Vec<_> = (1..=20).map(|index| EntryRef::new(index, 1, 0, &[7; 1000])).collect();
-        let state = HardState { term: 1, vote: 0, commit: 1 };
-        wal.save(&state, &entries[..1]).unwrap();
-        wal.save_snapshot(&SnapshotMark::new(1, 1)).unwrap();
-        wal.save(&state, &entries[1..]).unwrap();
-        let path = layout.wal.join(wal.tail().0.to_string());
-        wal.close().unwrap();
-        let open = || disk.open(&path, stanchion_disk::OpenOptions::write()).unwrap();
-        open().write_all_at(&[0; 4096], 4096).unwrap();
-        assert!(!is_restored(&disk, &layout, &StoreOptions::default().into()));
-        let mut later = [0; 4096];
-        open().read_exact_at(&mut later, 8192).unwrap();
-        assert!(later.contains(&7));
     }
 }

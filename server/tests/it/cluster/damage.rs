@@ -223,11 +223,14 @@ async fn a_restore_ends_the_repair_that_waits() {
         std::fs::remove_dir_all(file(&members[0], folder)).unwrap();
         std::fs::rename(restored.join(folder), file(&members[0], folder)).unwrap();
     }
+    std::fs::create_dir_all(file(&members[0], "member.former/snap")).unwrap();
+    std::fs::write(file(&members[0], "member.former/snap/db.disputed"), "kept").unwrap();
     members[0].start();
     has_balance(&members[0]).await;
     assert!(!members[0].said("repaired damage"));
     let status = ctl(&members[0], "status").1;
-    assert!(status.contains("m0") && !status.contains("damage"), "{status}");
+    assert!(status.contains("m0") && !status.contains("damage") && !status.contains("disputed"), "{status}");
+    assert_eq!(std::fs::read(file(&members[0], "member.former/snap/former.1.db.disputed")).unwrap(), b"kept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
