@@ -15,7 +15,7 @@ use stanchion_api::raft_request::{RaftRequest, RequestKind};
 use stanchion_snap::Snapshotter;
 use stanchion_wal::{ENTRY_NORMAL, Entry, SnapshotMark};
 
-use crate::apply::{Applier, Request, Undecodable, v2};
+use crate::apply::{Request, Undecodable, v2};
 use crate::boot::ENTRY_CONF_CHANGE;
 use crate::membership::{Cluster, Member};
 
@@ -161,15 +161,6 @@ fn published(data: Bytes) -> Result<Option<(u64, Attributes)>, String> {
         },
     };
     Ok(Some((request.member_id, request.member_attributes.unwrap_or_default())))
-}
-
-/// Replaces the `members` bucket with `cluster`, unless that is empty. Returns whether the bucket was wrong.
-pub fn repair(applier: &mut Applier, cluster: Cluster) -> bool {
-    let stale = cluster.members().next().is_some() && *applier.cluster() != cluster;
-    if stale {
-        applier.replace_cluster(cluster);
-    }
-    stale
 }
 
 #[cfg(test)]

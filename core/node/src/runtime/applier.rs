@@ -177,7 +177,6 @@ impl ApplierLoop {
         self.shared.cold.load_for(work.entries());
         let now_ms = self.now_ms();
         self.machine.limit_ranges(self.shared.response_bytes_max());
-        self.machine.skip_foreign_ranges();
         self.apply_metrics.begin();
         let (apply_metrics, Shared { access, supervision, .. }) = (&mut self.apply_metrics, &*self.shared);
         let (mut refused, mut recorded) = (Vec::new(), Ok(()));

@@ -150,16 +150,9 @@ impl Request {
 
     /// Whether the alarm for corrupt data refuses the request.
     fn needs_sound_data(&self) -> bool {
-        match self {
-            // A transaction in the log writes, or nests one that may. etcd does not distinguish the two.
-            Request::Txn(_)
-            | Request::Put(_)
-            | Request::DeleteRange(_)
-            | Request::Compaction(_)
-            | Request::LeaseGrant(_)
-            | Request::LeaseRevoke(_) => true,
-            _ => false,
-        }
+        use Request::{Compaction, DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
+        // A transaction in the log writes, or nests one that may. etcd does not distinguish the two.
+        matches!(self, Txn(_) | Put(_) | DeleteRange(_) | Compaction(_) | LeaseGrant(_) | LeaseRevoke(_))
     }
 
     /// Whether the alarm for the quota refuses the request.
@@ -292,14 +285,6 @@ impl Applier {
     pub fn install(&mut self, store: Arc<Store>, recovered: &Recovered) -> Result<(), Fatal> {
         *self = Applier::open(self.config.clone(), store, recovered)?;
         Ok(())
-    }
-
-    /// Marks an entry as applied without an effect.
-    pub fn skip(&mut self, index: u64, term: u64) {
-        if index > self.applied.index {
-            self.applied = Applied { index, term };
-            self.store.set_applied(self.applied);
-        }
     }
 
     /// Runs one request through the checks that may refuse it, then in a write transaction.

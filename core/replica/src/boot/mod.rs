@@ -331,7 +331,9 @@ impl Boot<'_> {
                 return Err(foreign());
             }
             drop(stored);
-            older::repair(&mut applier, members);
+            if members.members().next().is_some() && *applier.cluster() != members {
+                applier.replace_cluster(members);
+            }
         }
         if applied > 0 && applier.cluster().members().next().is_none() {
             return Err(BootError::NoMembers { applied });

@@ -3,13 +3,30 @@ use std::time::Duration;
 use prost::Message as _;
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::{RequestKind, wrap};
-use stanchion_raft::{ConfChange, ConfChangeType, Entry, Message, MessageType, Role};
+use stanchion_raft::{ConfChange, ConfChangeType, Entry, Message, MessageType, Role, Snapshot};
 use stanchion_wal::HardState;
 
 use super::{
-    ApplyWork, Confirmation, Consensus, ConsensusConfig, LogState, Outputs, Report, TruncationPolicy,
+    AppendWork, ApplyWork, Confirmation, Consensus, ConsensusConfig, LogState, Outputs, Report,
+    TruncationPolicy,
 };
 use crate::boot::RaftStart;
+
+/// Writes for the tests of the log writer.
+impl AppendWork {
+    pub(crate) fn of(
+        entries: Vec<Entry>,
+        stanchion_raft::HardState { term, vote, commit }: stanchion_raft::HardState,
+    ) -> AppendWork {
+        AppendWork { message: Message { entries, term, vote, commit, ..Message::default() } }
+    }
+
+    pub(crate) fn of_snapshot(snapshot: Snapshot, state: stanchion_raft::HardState) -> AppendWork {
+        let mut work = AppendWork::of(Vec::new(), state);
+        work.message.snapshot = Some(Box::new(snapshot));
+        work
+    }
+}
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 

@@ -15,18 +15,6 @@ pub struct AppendWork {
 }
 
 impl AppendWork {
-    #[cfg(test)]
-    pub(crate) fn of(entries: Vec<Entry>, HardState { term, vote, commit }: HardState) -> AppendWork {
-        AppendWork { message: Message { entries, term, vote, commit, ..Message::default() } }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn of_snapshot(snapshot: Snapshot, state: HardState) -> AppendWork {
-        let mut work = AppendWork::of(Vec::new(), state);
-        work.message.snapshot = Some(Box::new(snapshot));
-        work
-    }
-
     /// Entries to append. An entry with an existing index replaces that entry and all later ones.
     #[must_use]
     pub fn entries(&self) -> &[Entry] {

@@ -139,13 +139,9 @@ impl StateMachine {
         Ok(AppliedBatch { effects, report, requests })
     }
 
-    /// See [`Applier::limit_ranges`].
+    /// Calls [`Applier::limit_ranges`] and [`Applier::skip_foreign_ranges`] for the next batch.
     pub fn limit_ranges(&mut self, bytes: usize) {
         self.applier.limit_ranges(bytes);
-    }
-
-    /// See [`Applier::skip_foreign_ranges`]. Call this before each batch, because a snapshot replaces the applier.
-    pub fn skip_foreign_ranges(&mut self) {
         self.applier.skip_foreign_ranges(self.member_id);
     }
 

@@ -208,26 +208,21 @@ impl Task for Quota {
     }
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
-        let (size, quota) = (cx.local.database.size, cx.config.freed_quota);
-        match (self.running.take(), outcome) {
-            (Some(Step::Compact(revision)), outcome) => {
+        match (self.running.take(), &outcome) {
+            (Some(Step::Compact(revision)), _) => {
                 if has_compacted(revision, &outcome, "compacted old revisions to free space") {
                     self.machine.handle_compacted(revision);
                 }
             }
-            (Some(Step::Defragment), Outcome::Failed(error)) => tracing::warn!(error, "failed to defragment"),
-            (Some(Step::Defragment), _) => {}
-            (Some(Step::Disarm(id)), Outcome::Failed(error)) => {
-                tracing::warn!(
-                    alarmed_member = format!("{id:x}"),
-                    error,
-                    "failed to disarm the alarm NOSPACE"
-                );
-            }
-            (Some(Step::Disarm(id)), _) => {
+            (Some(Step::Disarm(id)), Outcome::Done) => {
+                let (size, quota) = (cx.local.database.size, cx.config.freed_quota);
                 tracing::info!(alarmed_member = format!("{id:x}"), size, quota, "disarmed the alarm NOSPACE");
             }
-            (step, outcome) => unreachable!("{step:?} ends with {outcome:?}"),
+            (Some(Step::Disarm(_)), Outcome::Failed(error)) => {
+                tracing::warn!(error, "failed to disarm the alarm NOSPACE")
+            }
+            (_, Outcome::Failed(error)) => tracing::warn!(error, "failed to defragment"),
+            _ => {}
         }
         self.next(cx)
     }

@@ -175,7 +175,7 @@ fn a_database_that_is_newer_than_the_log_needs_other_members() {
         let dir = tempfile::tempdir().unwrap();
         let mut booted = start(dir.path(), names).unwrap();
         apply(&mut booted.applier, &booted.start.entries);
-        booted.applier.skip(50, 1);
+        booted.applier.apply(0, 50, 1, bytes::Bytes::new()).unwrap();
         booted.applier.store().commit().unwrap();
         drop(booted);
         let refused = match start(dir.path(), names) {
