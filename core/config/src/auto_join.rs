@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use stanchion_replica::membership::auto::List;
-use stanchion_replica::membership::initial;
 
+use super::initial;
 use super::settings::Settings;
 use super::{Config, InvalidConfig};
 

@@ -18,6 +18,7 @@ mod flags;
 mod former;
 mod gates;
 mod help;
+pub mod initial;
 mod machine;
 mod members;
 mod reference;

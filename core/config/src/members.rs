@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use stanchion_net::{Place, are_same_places};
-use stanchion_replica::membership::initial::{Match, compare, entries, mismatch};
 
+use super::initial::{Match, compare, entries, mismatch};
 use super::{Config, Endpoint, InvalidConfig};
 
 /// Maximum number of DNS lookups per URL before the start fails. With one lookup per second, the limit is 30

@@ -9,11 +9,12 @@ use std::time::Duration;
 use stanchion_observe::audit::{Effect, Settings as AuditSettings};
 use stanchion_observe::logging::Rotation;
 use stanchion_observe::{duration, trace};
-use stanchion_replica::membership::{initial, parse_urls};
+use stanchion_replica::membership::parse_urls;
 use stanchion_tls::Settings as TlsSettings;
 
 use super::flags;
 use super::gates::{self, FeatureGates};
+use super::initial;
 use super::settings::Settings;
 use super::{Endpoint, InvalidConfig, Notice, advertise, machine, tls};
 pub use stanchion_replica::space::AutoCompaction;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use stanchion_observe::duration;
-use stanchion_replica::membership::initial::{Match, compare, entries};
 
 use super::flags::{self, Kind, Support};
+use super::initial::{Match, compare, entries};
 use super::settings::Settings;
 use super::value::Value;
 use super::{Config, Endpoint, InvalidConfig, Notice, directory, stray};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use stanchion_config::initial::{Match, compare, entries, mismatch};
 use stanchion_replica::boot::NewCluster;
-use stanchion_replica::membership::initial::{Match, compare, entries, mismatch};
 use stanchion_replica::membership::{Endpoint, parse_urls};
 
 use crate::failure::Failure;
