@@ -1,7 +1,6 @@
 //! Access to the applied entries for other parts, such as the backup.
 
 use std::fmt;
-use std::sync::Arc;
 
 use stanchion_raft::Entry;
 
@@ -17,20 +16,4 @@ pub trait AppliedObserver: fmt::Debug + Send + Sync {
     /// Takes each new commit index, before other members learn it from this one. They may apply and acknowledge these entries
     /// long before this member. It must not block.
     fn committed(&self, _index: u64) {}
-}
-
-/// Passes applied entries on to two observers.
-#[derive(Debug)]
-pub struct Both(pub Arc<dyn AppliedObserver>, pub Arc<dyn AppliedObserver>);
-
-impl AppliedObserver for Both {
-    fn applied(&self, entries: &[Entry], revision: i64) {
-        self.0.applied(entries, revision);
-        self.1.applied(entries, revision);
-    }
-
-    fn committed(&self, index: u64) {
-        self.0.committed(index);
-        self.1.committed(index);
-    }
 }

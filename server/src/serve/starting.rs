@@ -8,8 +8,9 @@ use anyhow::{Context as _, Result};
 use futures_util::future::join_all;
 use stanchion_observe::audit::{AuditLog, Flush};
 use stanchion_peer::{Asker, PeerListener};
+use stanchion_raft::Entry;
 use stanchion_replica::boot::Bootstrap;
-use stanchion_replica::observer::Both;
+use stanchion_replica::observer::AppliedObserver;
 use stanchion_replica::repair::RepairError;
 use stanchion_startup::auto_join::{self, AutoJoin};
 use stanchion_startup::listeners::{self, Bound};
@@ -179,5 +180,21 @@ impl<'a> Parts<'a> {
     async fn turn_peers_away(&self) -> Infallible {
         join_all(self.peer_listeners.iter().map(PeerListener::close_connections)).await;
         pending().await
+    }
+}
+
+/// Passes applied entries on to two observers.
+#[derive(Debug)]
+struct Both(Arc<dyn AppliedObserver>, Arc<dyn AppliedObserver>);
+
+impl AppliedObserver for Both {
+    fn applied(&self, entries: &[Entry], revision: i64) {
+        self.0.applied(entries, revision);
+        self.1.applied(entries, revision);
+    }
+
+    fn committed(&self, index: u64) {
+        self.0.committed(index);
+        self.1.committed(index);
     }
 }

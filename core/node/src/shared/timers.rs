@@ -1,11 +1,14 @@
 //! Measurements of the disks and the links, which the supervisor compares with those of the peers.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use stanchion_replica::member::CommitTimes;
 use stanchion_replica::supervisor::{DiskTimer, LinkTimers};
 use stanchion_sync::Mutex;
+
+/// Number of commits that give the pace of revocations.
+const SAMPLES: usize = 16;
 
 /// The timers. Their times are those of [`Shared::clock`](super::Shared::clock).
 #[derive(Debug, Default)]
@@ -74,6 +77,26 @@ impl EntryTimer {
     }
 }
 
+/// Durations of the last commits of the database.
+#[derive(Debug, Default)]
+pub(crate) struct CommitTimes(VecDeque<Duration>);
+
+impl CommitTimes {
+    /// Notes a commit.
+    pub(crate) fn add(&mut self, took: Duration) {
+        self.0.truncate(SAMPLES - 1);
+        self.0.push_front(took);
+    }
+
+    /// The median, which ignores occasional stalls. Zero before the first commit.
+    #[must_use]
+    pub(crate) fn median(&self) -> Duration {
+        let mut sorted = Vec::from(self.0.clone());
+        sorted.sort_unstable();
+        sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -86,5 +109,15 @@ mod tests {
             timer.set(index);
             assert_eq!(timer.pending(Duration::from_secs(second)).as_secs(), expected, "{second}");
         }
+    }
+
+    #[test]
+    fn stalls_and_old_commits_do_not_give_the_pace() {
+        let mut times = CommitTimes::default();
+        assert_eq!(times.median(), Duration::ZERO);
+        for ms in [900; 50].into_iter().chain([20, 30, 600, 1].repeat(4)) {
+            times.add(Duration::from_millis(ms));
+        }
+        assert_eq!(times.median(), Duration::from_millis(20));
     }
 }

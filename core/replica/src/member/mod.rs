@@ -32,5 +32,4 @@ pub use digest::Digest;
 pub(crate) use digest::lease_hash;
 pub use log_writer::{LogError, LogWriter, Retention};
 pub use request::OwnRequest;
-pub use revocations::CommitTimes;
 pub use state_machine::{AppliedBatch, DatabaseFiles, StateMachine};

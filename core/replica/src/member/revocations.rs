@@ -13,28 +13,6 @@ use stanchion_lease::{EXPIRED_BATCH_MAX, LeaseId, Lessor, ROUND_MS};
 const AT_ONCE: usize = 16;
 /// Share of etcd's time that revocations get. The remainder is for its other work.
 const SHARE: f64 = 0.8;
-/// Number of commits that give the pace.
-const SAMPLES: usize = 16;
-
-/// Durations of the last commits of the database.
-#[derive(Debug, Default)]
-pub struct CommitTimes(VecDeque<Duration>);
-
-impl CommitTimes {
-    /// Notes a commit.
-    pub fn add(&mut self, took: Duration) {
-        self.0.truncate(SAMPLES - 1);
-        self.0.push_front(took);
-    }
-
-    /// The median, which ignores occasional stalls. Zero before the first commit.
-    #[must_use]
-    pub fn median(&self) -> Duration {
-        let mut sorted = Vec::from(self.0.clone());
-        sorted.sort_unstable();
-        sorted.get(sorted.len().saturating_sub(1) / 2).copied().unwrap_or_default()
-    }
-}
 
 /// Expired leases that wait for their revocation.
 #[derive(Debug, Default)]
@@ -103,16 +81,6 @@ mod tests {
             due.iter().for_each(|id| _ = self.lessor.revoke(*id).unwrap());
             due
         }
-    }
-
-    #[test]
-    fn stalls_and_old_commits_do_not_give_the_pace() {
-        let mut times = CommitTimes::default();
-        assert_eq!(times.median(), Duration::ZERO);
-        for ms in [900; 50].into_iter().chain([20, 30, 600, 1].repeat(4)) {
-            times.add(Duration::from_millis(ms));
-        }
-        assert_eq!(times.median(), COMMIT);
     }
 
     #[test]
