@@ -158,7 +158,7 @@ impl Backup {
             Ok(Ok(Ok(true))) => {
                 return Some(format!(
                     "all members are empty, but {} has the archive of an earlier cluster. Restore it on one member, after \
-                     stopping it and deleting its directory: stanchion util restore --from {}{} --data-dir DIR --name NAME \
+                     stopping it: stanchion util restore --from {}{} --data-dir DIR --name NAME \
                      --initial-advertise-peer-urls URL --initial-cluster NAME=URL. The others then join it. For a new \
                      cluster, choose another --backup-to",
                     self.to,

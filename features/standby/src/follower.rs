@@ -315,7 +315,7 @@ impl Follower {
             if base.is_none() {
                 tracing::warn!(
                     path = %path.display(),
-                    remedy = "to read a base instead, stop the standby and delete this file",
+                    remedy = "to read a base instead, start the standby with another --data-dir",
                     "the checksums of the database are void, because another program has written to it"
                 );
             }
@@ -568,7 +568,8 @@ impl Follower {
             && self.disk.exists(database).map_err(file(database))?
         {
             return Err(Error::Damaged(format!(
-                "the archive lacks writes after revision {}, which the damaged {} has. To give them up, move that file away",
+                "the archive lacks writes after revision {}, which the damaged {} has. To give them up, start the standby with another \
+                 --data-dir",
                 end.revision,
                 database.display()
             )));

@@ -82,7 +82,8 @@ fn note(error: &stanchion_raft::Error) -> &'static str {
     }
 }
 
-const AFTER_CONFLICT: &str = "; the other members have gone back in time. To follow them, run `stanchion util recover --set-aside all`";
+const AFTER_CONFLICT: &str = "; the other members have gone back in time. To follow them, run `stanchion util recover \
+                              --data-dir DIR --set-aside all`";
 
 impl From<stanchion_raft::StorageError> for ConsensusError {
     fn from(error: stanchion_raft::StorageError) -> ConsensusError {

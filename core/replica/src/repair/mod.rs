@@ -95,7 +95,7 @@ pub enum RepairError {
         data_dir: PathBuf,
     },
     /// The log of a member with `--force-new-cluster` is damaged.
-    #[error("{what}; no other member has the log; `stanchion util recover` continues from {}", db.display())]
+    #[error("{what}; no other member has the log; `stanchion util recover --data-dir DIR` continues from {}", db.display())]
     LogLost {
         /// The damage.
         what: String,

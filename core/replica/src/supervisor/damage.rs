@@ -23,7 +23,7 @@ const SCRUB_RETRY: Duration = Duration::from_secs(60);
 const REMINDER: Duration = Duration::from_secs(30);
 /// The reason why a dispute holds back the repair of a database.
 const MAY_BE_RIGHT: &str = "members had different data before the damage, so this database may be the last right one; if the \
-                            others have the right data, stop this member, and run `stanchion util recover --set-aside database`";
+                            others have the right data, stop this member, and run `stanchion util recover --data-dir DIR --set-aside database`";
 /// The reason why damage to both parts holds back their repair.
 const MAY_NOT_START: &str = "the log is damaged too, so this member may not start again; restart it while all others serve, and \
                              replace it if that fails";

@@ -26,6 +26,8 @@ const LEARNER_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause per removed id before a learner that has never started is replaced. A process that fails at each start has a new id each
 /// time, and the cluster keeps all removed ids.
 const PAUSE_PER_REMOVED: Duration = Duration::from_millis(100);
+/// The remedy for a process with files that keep it from joining.
+const SET_ASIDE: &str = "stop it, run `stanchion util recover --data-dir DIR --set-aside all`, and start it";
 
 /// A list, with the member that each of its entries is.
 pub(super) struct Changes<'a> {
@@ -129,7 +131,7 @@ impl<'a> Changes<'a> {
         let cluster_id = descriptor.and_then(Descriptor::running).map(|running| running.cluster_id);
         if let Some(other) = cluster_id.filter(|id| *id != view.identity.cluster_id) {
             return Err(format!(
-                "it has the data of another cluster, {other:x}; start it with an empty directory"
+                "it has the data of another cluster, {other:x}; to give that up, {SET_ASIDE}"
             ));
         }
         match (member, descriptor) {
@@ -145,7 +147,9 @@ impl<'a> Changes<'a> {
             }
             (Some(_), Some(_)) => Err("it is a learner, and votes when it has caught up".to_owned()),
             (Some(_), None) => Err(format!("it is a learner, and {}", answers.absence(&listed.peer_urls))),
-            (None, Some(_)) => Err("its id belongs to no member at this URL; if its directory is a copy, start it with an empty one".to_owned()),
+            (None, Some(_)) => Err(format!(
+                "its id belongs to no member at this URL; if its directory is a copy, {SET_ASIDE}"
+            )),
             (None, None) => Err(format!("it is no member yet, and {}", answers.absence(&listed.peer_urls))),
         }
     }

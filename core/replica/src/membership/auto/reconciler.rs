@@ -336,7 +336,7 @@ impl Reconciler {
         }
         for &name in &names {
             let reason = "several processes run on copies of one directory, each as a cluster of its own. Keep the one \
-                          with the right keys; stop the others, and run `stanchion util recover --set-aside all` there";
+                          with the right keys; stop the others, and run `stanchion util recover --data-dir DIR --set-aside all` there";
             self.waits.push(Wait { is_for_second_cluster: true, ..Wait::new(name, reason) });
         }
         !names.is_empty()

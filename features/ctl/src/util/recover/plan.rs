@@ -39,6 +39,8 @@ const ONLY_WITHOUT_QUORUM: &str = "if the other members have a quorum, they have
                                    all instead";
 const ASK_OTHER_COPIES: &str = "another member may have the right values: first add --values-from with its snapshot or its database. \
                                 If one of three voters or more is sound, start all instead, and it repairs this one";
+const NO_OTHER_MEMBER: &str =
+    "its cluster has no other member, so all keys are given up. To keep them, omit --set-aside";
 const START: &str = "start the member";
 const AFTER_LOST_ENTRIES: &str = "run this command on each member that ends or waits for a new id. Start the member with the highest \
                                   last entry first, and then the others";
@@ -120,6 +122,10 @@ impl Planner<'_> {
             if !self.exists(&db) {
                 return self.return_to_former_files();
             }
+            let inner = Layout::new(&self.layout.data_dir, None).wal;
+            if stanchion_wal::exists(&*self.context.disk, &inner).map_err(error)? {
+                return Err(error(format_args!("the log is in {}: omit --wal-dir", inner.display())));
+            }
             if self.request.wal_dir.is_none() && !self.exists(&self.layout.wal) {
                 return Err(error(format_args!(
                     "{0} does not exist: pass the member's --wal-dir, or --wal-dir {0} if its log is lost",
@@ -130,7 +136,12 @@ impl Planner<'_> {
         let checked = Database::check(&self.context.disk, &db)?;
         self.describe(&checked);
         match (self.request.set_aside, checked) {
-            (Some(Part::All), _) => self.give_up(Step::SetMemberAside, AFTER_LEAVING),
+            (Some(Part::All), checked) => {
+                self.give_up(Step::SetMemberAside, AFTER_LEAVING);
+                if matches!(&checked, Checked::Sound(own) if self.members(own).members().count() == 1) {
+                    self.plan.caution = Some(NO_OTHER_MEMBER);
+                }
+            }
             (Some(Part::Database), checked) => self.give_up_database(&checked)?,
             (None, checked) => self.keep_most(checked)?,
         }

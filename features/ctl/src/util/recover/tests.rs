@@ -237,9 +237,9 @@ fn an_unreadable_page_leads_to_a_new_cluster_with_the_other_keys() {
 fn files_that_were_set_aside_outlast_further_ones_and_can_return() {
     let (disk, layout) = (member(true), layout());
     let leave = Recover { set_aside: Some(Part::All), ..request() };
-    for _ in 0..2 {
+    for is_alone in [false, true] {
         let database = disk.read(&layout.db).unwrap();
-        recover(&disk, &leave).unwrap();
+        assert_eq!(recover(&disk, &leave).unwrap().contains("no other member"), is_alone);
         assert!(
             !disk.exists(&layout.db).unwrap()
                 && disk.read(&layout.former_snap().join("db")).unwrap() == database
@@ -259,6 +259,7 @@ fn a_request_that_cannot_help_is_refused() {
         refusal(&disk, Recover { set_aside: Some(Part::Database), ..request() }).contains("--set-aside all")
     );
     assert!(refusal(&disk, Recover { data_dir: "/other".into(), ..request() }).contains("check --data-dir"));
+    assert!(refusal(&disk, Recover { wal_dir: Some("/log".into()), ..request() }).contains("omit --wal-dir"));
     disk.rename(&layout().wal, Path::new("/log")).unwrap();
     assert!(refusal(&disk, request()).contains("pass the member's --wal-dir"));
     assert!(refusal(&disk, Recover { from: Some("/archive".into()), ..request() }).contains("util restore"));
