@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 use stanchion_api::etcdserverpb as pb;
 use stanchion_api::raft_request::RequestKind;
 use tokio::sync::mpsc::error::SendTimeoutError;
@@ -125,7 +125,7 @@ pub(crate) async fn snapshot(
 ) -> Result<Outbound<pb::SnapshotResponse>, RpcError> {
     front.catch_up().await?;
     let image = front.backend.reader()?.image().await?;
-    // A worker runs it, because computing the checksum takes CPU time.
+    // A worker runs it, because the checksum takes CPU time. Without SHA instructions, `ring` is twice as fast as `sha2`.
     let send = |chunks| async move { send_image(image, &chunks, SNAPSHOT_STALL).await };
     Ok(produced(front.event_loops.workers(), CHUNKS_AHEAD, send))
 }
@@ -133,7 +133,7 @@ pub(crate) async fn snapshot(
 type Chunks = Responder<pb::SnapshotResponse>;
 
 async fn send_image(mut image: Image, chunks: &Chunks, stall: Duration) -> Result<(), RpcError> {
-    let mut digest = Sha256::new();
+    let mut digest = Context::new(&SHA256);
     let mut begun = BytesMut::new();
     let mut left = image.size;
     while let Some(piece) = image.pieces.recv().await {
@@ -152,7 +152,7 @@ async fn send_image(mut image: Image, chunks: &Chunks, stall: Duration) -> Resul
     if left != 0 {
         return Err(wrong_size(image.size));
     }
-    let sum = Bytes::copy_from_slice(&digest.finalize());
+    let sum = Bytes::copy_from_slice(digest.finish().as_ref());
     send_chunk(chunks, encode_chunk(sum, 0, &image.version), stall).await.map(drop)
 }
 
@@ -198,6 +198,7 @@ fn wrong_size(size: u64) -> RpcError {
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
     use tokio::sync::mpsc;
 
     use super::*;
