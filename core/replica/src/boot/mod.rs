@@ -338,7 +338,8 @@ impl Boot<'_> {
         if applied > 0 && applier.cluster().members().next().is_none() {
             return Err(BootError::NoMembers { applied });
         }
-        if is_foreign(&applier, identity, &mark, &entries, max_learners)? {
+        let has_later_term = entries.iter().any(|it| it.index == applied && it.term < recovered.applied.term);
+        if has_later_term || is_foreign((applier.cluster(), applied), identity.member_id, &mark, &entries)? {
             return Err(foreign());
         }
         if recovery.last_index == 0
@@ -425,28 +426,24 @@ impl Boot<'_> {
     }
 }
 
-/// Whether the database does not belong to the log. It does not if it lacks the member although applied
-/// entries have added it. It also does not if its last entry has a later term than the log's entry at that
-/// index.
-fn is_foreign(
-    applier: &Applier,
-    identity: Identity,
+/// Whether a database with these members and this last entry lacks the member `own`, although its log has added it by then.
+/// `entries` follow the record `mark`.
+///
+/// # Errors
+/// An entry cannot be read.
+pub fn is_foreign(
+    (cluster, applied): (&Cluster, u64),
+    own: u64,
     mark: &SnapshotMark,
     entries: &[Entry],
-    max_learners: usize,
 ) -> Result<bool, BootError> {
-    let (applied, own) = (applier.applied(), identity.member_id);
-    let same = entries.iter().find(|entry| entry.index == applied.index);
-    if same.is_some_and(|entry| entry.term < applied.term) {
-        return Ok(true);
-    }
-    if applied.index == 0 || applier.cluster().member(own).is_some() || applier.cluster().is_removed(own) {
+    if applied == 0 || cluster.member(own).is_some() || cluster.is_removed(own) {
         return Ok(false);
     }
     // A new member first applies the entries before its own addition, and may write a snapshot record there.
     let at_mark = mark.conf_state.clone().and_then(|bytes| ConfState::decode(bytes).ok()).unwrap_or_default();
     let mut members = Cluster::default();
-    older::follow(&mut members, entries, applied.index, max_learners)?;
+    older::follow(&mut members, entries, applied, usize::MAX)?;
     Ok(at_mark.contains(own) || members.member(own).is_some())
 }
 

@@ -410,10 +410,13 @@ impl Journal {
 
     /// Ends all repairs, because the directory has a new member.
     pub(super) fn begin_member(&mut self) -> Result<(), BootError> {
-        while let Some(part) = self.pending().map(|event| event.part) {
-            self.close(part, Remedy::NewId)?;
-        }
         self.end_outvote()?;
+        while let Some(open) =
+            self.contents.events.iter_mut().find(|it| it.remedy.is_none_or(|it| it == Remedy::None))
+        {
+            open.remedy = Some(Remedy::NewId);
+            self.save()?;
+        }
         self.forget_refused()
     }
 

@@ -181,7 +181,7 @@ pub(crate) fn run(program: &'static str, args: &[OsString], tools: Tools) -> Res
     let cli = match args::parse::<Cli>(program, args, Some(tools))? {
         Parsed::Run(cli) => cli,
         Parsed::Help(text) => {
-            out.print(text);
+            out.print(text.replace("\n  etcdutl ", &format!("\n  {program} ")));
             return out.finish();
         }
     };

@@ -7,12 +7,17 @@ use prost::Message as _;
 use stanchion_api::etcdserverpb::Metadata;
 use stanchion_disk::Disk;
 use stanchion_mvcc::Applied;
-use stanchion_replica::boot::{Identity, Layout};
+use stanchion_raft::ConfState;
+use stanchion_replica::boot::{Identity, Layout, is_foreign};
+use stanchion_replica::membership::{Cluster, Member};
+use stanchion_replica::older;
 use stanchion_replica::repair::read_log_end;
 use stanchion_wal::{
     Damage, ENTRY_NORMAL, Entry, Error, Position, Record, Records, SegmentName, SnapshotMark,
     newest_snapshot, verify,
 };
+
+use super::database::Database;
 
 /// The reason why a member does not start with its log.
 #[derive(Debug)]
@@ -132,6 +137,35 @@ impl Log {
             (self.base.index..=applied.index).contains(&mark.index) && !(mark.index == 0 && is_restored)
         };
         self.term_at(applied.index) == Some(applied.term) && self.marks.iter().any(may_begin_at)
+    }
+
+    /// Whether a start would refuse this database as that of another member.
+    pub(super) fn is_foreign(&self, database: &Database) -> bool {
+        let stored = (&database.cluster, database.applied().index);
+        let covered = self.marks.iter().rfind(|mark| mark.index <= stored.1);
+        let mark = covered.or(self.marks.first()).cloned().unwrap_or_default();
+        // The start reports an unreadable entry.
+        let check = |own: Identity| is_foreign(stored, own.member_id, &mark, self.entries_after(mark.index));
+        self.identity.is_some_and(|own| matches!(check(own), Ok(true)))
+    }
+
+    /// The ids and roles of the members at the end of the log, as far as it has them.
+    pub(super) fn members(&self) -> Cluster {
+        let bytes = self.marks.last().and_then(|mark| mark.conf_state.clone());
+        let ids = bytes.and_then(|bytes| ConfState::decode(bytes).ok()).unwrap_or_default();
+        let member =
+            |id: &u64| Member { id: *id, is_learner: ids.learners.contains(id), ..Member::default() };
+        self.with_changes(
+            Cluster::new(ids.voters.iter().chain(&ids.learners).map(member), []),
+            self.newest_snapshot(),
+        )
+    }
+
+    /// Adds the changes after the entry `index` to the members of that time.
+    pub(super) fn with_changes(&self, mut cluster: Cluster, index: u64) -> Cluster {
+        // The start reports an unreadable entry.
+        let _ = older::follow(&mut cluster, self.entries_after(index), u64::MAX, usize::MAX);
+        cluster
     }
 
     /// Whether a database has entries that follow the last ones of this log, or that have replaced them.

@@ -3,7 +3,7 @@
 //! | source | loss |
 //! |---|---|
 //! | the own file, or one that a leader has sent | none |
-//! | the log from its first entry, `--values-from`, the archive | none |
+//! | the log from its first entry, values or the whole file of `--values-from`, the archive | none |
 //! | the result of an interrupted run, or the own file with its damaged values | these values |
 //! | its readable rows, or a file that the log does not continue, in a new cluster | history, and the writes that only the log has |
 //!
@@ -16,7 +16,6 @@ use std::path::{Path, PathBuf};
 use stanchion_mvcc::Applied;
 use stanchion_replica::boot::{Layout, NewCluster, identity_of_log};
 use stanchion_replica::membership::Cluster;
-use stanchion_replica::older;
 use stanchion_replica::repair::{Journal, Remedy, read_log_end};
 use stanchion_snap::DIR_MODE;
 use stanchion_wal::{DurableEnd, Salvaged, SnapshotId};
@@ -41,6 +40,8 @@ const ASK_OTHER_COPIES: &str = "another member may have the right values: first 
                                 If one of three voters or more is sound, start all instead, and it repairs this one";
 const NO_OTHER_MEMBER: &str =
     "its cluster has no other member, so all keys are given up. To keep them, omit --set-aside";
+const AFTER_RESTORE: &str =
+    "if a restore has written that database, repeat the restore instead, with the member's --wal-dir";
 const START: &str = "start the member";
 const AFTER_LOST_ENTRIES: &str = "run this command on each member that ends or waits for a new id. Start the member with the highest \
                                   last entry first, and then the others";
@@ -126,9 +127,9 @@ impl Planner<'_> {
             if stanchion_wal::exists(&*self.context.disk, &inner).map_err(error)? {
                 return Err(error(format_args!("the log is in {}: omit --wal-dir", inner.display())));
             }
-            if self.request.wal_dir.is_none() && !self.exists(&self.layout.wal) {
+            if !self.exists(&self.layout.wal) {
                 return Err(error(format_args!(
-                    "{0} does not exist: pass the member's --wal-dir, or --wal-dir {0} if its log is lost",
+                    "{} does not exist: pass the member's --wal-dir, or create this directory if its log is lost",
                     self.layout.wal.display()
                 )));
             }
@@ -184,18 +185,26 @@ impl Planner<'_> {
             return Ok(());
         }
         // A source with right values must not end before the own file.
-        let reached = own.as_ref().map_or_else(|| applied_index(disk, &db), |own| own.applied().index);
+        let is_foreign = own.as_ref().is_some_and(|own| self.log.is_foreign(own));
+        let reached = if is_foreign { 0 } else { applied_index(disk, &db) };
         if self.try_received(reached)?
             || self.try_whole_log(reached)?
             || is_damaged && self.try_other_values()?
+            || self.try_other_database(reached)?
             || self.try_archive(reached)?
             || own.is_none() && !is_damaged && self.try_waiting()?
         {
+            if is_foreign {
+                self.plan
+                    .losses
+                    .push("the data of the present database, which belongs to another log".to_owned());
+                self.plan.caution = Some(AFTER_RESTORE);
+            }
             return Ok(());
         }
         if own.is_none() && !is_damaged {
             return Err(error(
-                "the database is missing, and the log does not have all writes. Add --from with the archive, or restore a snapshot. If \
+                "the database is missing, and the log does not have all writes. Add --from with the archive, or --values-from with a snapshot. If \
                  the other members have a quorum, they repair this one",
             ));
         }
@@ -257,8 +266,20 @@ impl Planner<'_> {
             },
             Err(cause) => cause.to_string(),
         };
-        self.plan.findings.push(format!("{} does not help: {cause}", path.display()));
+        self.plan.findings.push(format!("{} does not help with single values: {cause}", path.display()));
         Ok(false)
+    }
+
+    /// Tries the whole file of `--values-from`, which helps if the log has all later writes.
+    fn try_other_database(&mut self, reached: u64) -> Result<bool, Failure> {
+        let Some(path) = &self.request.values_from else { return Ok(false) };
+        let is_taken = self.try_file(path, reached)?;
+        if !is_taken {
+            self.plan
+                .findings
+                .push(format!("{} is damaged, or the log does not continue it", path.display()));
+        }
+        Ok(is_taken)
     }
 
     fn try_archive(&mut self, reached: u64) -> Result<bool, Failure> {
@@ -287,6 +308,9 @@ impl Planner<'_> {
     /// Returns `None` if the log cannot continue this database.
     fn log_way(&self, database: &Database) -> Result<Option<LogWay>, Failure> {
         let (log, applied) = (&self.log, database.applied());
+        if log.is_foreign(database) {
+            return Ok(None);
+        }
         let sound_rest = |end: Option<&DurableEnd>| {
             let snapshot = SnapshotId { index: applied.index, term: applied.term };
             let salvaged =
@@ -350,15 +374,7 @@ impl Planner<'_> {
 
     /// The members at the end of the log.
     fn members(&self, database: &Database) -> Cluster {
-        let mut cluster = database.cluster.clone();
-        // The start reports an unreadable entry.
-        let _ = older::follow(
-            &mut cluster,
-            self.log.entries_after(database.applied().index),
-            u64::MAX,
-            usize::MAX,
-        );
-        cluster
+        self.log.with_changes(database.cluster.clone(), database.applied().index)
     }
 
     /// Describes the loss if the member accepts its damaged values.
@@ -382,7 +398,11 @@ impl Planner<'_> {
     /// Writes the readable contents of a file to the draft. Returns whether they have all rows.
     fn salvage(&mut self, file: &Path) -> Result<bool, Failure> {
         self.clear_draft()?;
-        let is_whole = write_readable(self.context, file, &self.draft.db)?;
+        let is_whole = write_readable(self.context, file, &self.draft.db).map_err(|cause| {
+            error(format_args!(
+                "nothing can be salvaged ({cause}). Add --from or --values-from, or restore a backup"
+            ))
+        })?;
         if !is_whole {
             self.plan
                 .losses
@@ -452,12 +472,13 @@ impl Planner<'_> {
         if self.log.fault.is_some() {
             return Err(error("the log is unusable too, so the member needs a new id: use --set-aside all"));
         }
+        let members = if let Checked::Sound(own) = checked { self.members(own) } else { self.log.members() };
+        if (1..3).contains(&members.voters().count()) {
+            return Err(error(
+                "with fewer than three voters, no majority can send another database; omit --set-aside",
+            ));
+        }
         match checked {
-            Checked::Sound(own) if self.members(own).voters().count() < 3 => {
-                return Err(error(
-                    "with fewer than three voters, no majority can send another database; omit --set-aside",
-                ));
-            }
             Checked::Missing => {}
             _ => self.give_up(
                 Step::SetDatabaseAside,

@@ -51,8 +51,8 @@ pub(in crate::util) fn run(
     let at = write_newest(context, place, (&layout, &member), &drafted.db)?;
     if !member.has_entries_after(applied(at)) {
         return Err(error(format_args!(
-            "{}: the log does not continue its entry {} of term {}; if other members have gone on, stop all, and rebuild the one \
-             that has stopped last",
+            "{}: the log does not continue its entry {} of term {}; rebuild another member, or run `stanchion util recover` with the \
+             same arguments",
             place.from, at.index, at.term
         )));
     }

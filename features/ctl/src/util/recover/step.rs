@@ -133,6 +133,15 @@ impl Step {
                     keep(&**disk, &former, &former)?;
                 }
                 set_aside(&**disk, layout)?;
+                // `set_aside` leaves the journal, but its findings concern the files that the operator has given up.
+                if disk.exists(&layout.former)? {
+                    keep(&**disk, &layout.repairs, &layout.former.join("repairs"))?;
+                }
+                if disk.list(&layout.member).is_ok_and(|names| names.is_empty())
+                    && !disk.is_link_or_mount(&layout.member)?
+                {
+                    disk.remove_dir_all(&layout.member)?;
+                }
             }
             Step::Found(cluster) => found(disk, layout, draft, cluster)?,
             Step::CloseFindings(remedy) => {

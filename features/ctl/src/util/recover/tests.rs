@@ -9,7 +9,7 @@ use stanchion_mvcc::{
 use stanchion_replica::apply::Config;
 use stanchion_replica::boot::{BootError, Booted, Bootstrap, NewCluster, boot, record_snapshot};
 use stanchion_replica::membership::Change;
-use stanchion_replica::repair::{Journal, LogEnd};
+use stanchion_replica::repair::{Event, Journal, LogEnd};
 use stanchion_replica::{small_file, snapshot};
 use stanchion_wal::{EntryRef, HardState, Options, Prepare};
 
@@ -224,6 +224,53 @@ fn a_copy_with_other_damage_has_the_right_values() {
 }
 
 #[test]
+fn a_snapshot_that_the_log_continues_replaces_an_unreadable_database() {
+    let (disk, other) = (member(true), Path::new("/other.db"));
+    small_file::write(&disk, other, &disk.read(&layout().db).unwrap()).unwrap();
+    edit(&disk, layout().db, "value-010", |bytes, at| bytes[at - at % 4096..][..4096].fill(0));
+    let request = || Recover { values_from: Some(other.into()), ..request() };
+    cut_everywhere(&disk, request, &["from /other.db", "lost   nothing"], &layout().db, |booted| {
+        has_entries(LAST)(booted);
+        assert_eq!(get(booted, 10), Some(value(10)));
+    });
+}
+
+#[test]
+fn a_database_that_the_start_refuses_as_foreign_gets_a_plan() {
+    let (disk, layout) = (member(false), layout());
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    let restored = Layout { wal: "/data/restored".into(), ..layout.clone() };
+    let cluster = NewCluster {
+        token: "new".into(),
+        members: vec![("x".into(), vec!["http://x:2380".into()])],
+        name: "x".into(),
+    };
+    stanchion_replica::boot::restore_member(
+        shared,
+        &restored,
+        &cluster,
+        None,
+        Options::default().segment_size(1 << 14),
+    )
+    .unwrap();
+    assert!(matches!(start(&disk), Err(BootError::ForeignDatabase { .. })));
+    let plan = recover(&disk, &request()).unwrap();
+    assert!(plan.contains("belongs to another log") && plan.contains("repeat the restore"), "{plan}");
+    let booted = start(&disk).unwrap();
+    assert_eq!((booted.rebuilt_after, booted.start.entries.len() as u64), (Some(0), LAST));
+}
+
+#[test]
+fn the_findings_leave_with_the_files() {
+    let (disk, layout) = (member(true), layout());
+    let mut journal = Journal::open(Arc::new(disk.clone()), &layout);
+    journal.record(Event::new(0, stanchion_replica::repair::Part::Database, "a row")).unwrap();
+    recover(&disk, &Recover { set_aside: Some(Part::All), ..request() }).unwrap();
+    assert_eq!(disk.list(&layout.data_dir).unwrap(), ["member.former"]);
+    assert!(disk.exists(&layout.former.join("repairs.1")).unwrap());
+}
+
+#[test]
 fn an_unreadable_page_leads_to_a_new_cluster_with_the_other_keys() {
     let disk = member(true);
     edit(&disk, layout().db, "value-010", |bytes, at| bytes[at - at % 4096..][..4096].fill(0));
@@ -248,6 +295,9 @@ fn files_that_were_set_aside_outlast_further_ones_and_can_return() {
         assert_eq!(get(&start(&disk).unwrap(), APPLIED), Some(value(APPLIED)));
     }
     assert!(disk.exists(Path::new("/data/member.former.1/snap/db")).unwrap());
+    flip(&disk, &layout.db, "value-010");
+    let refusal = recover(&disk, &Recover { set_aside: Some(Part::Database), ..request() }).unwrap_err();
+    assert!(refusal.to_string().contains("fewer than three voters"), "{refusal}");
 }
 
 #[test]
