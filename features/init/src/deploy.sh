@@ -26,8 +26,8 @@ while [ $# -gt 1 ]; do
     shift 2
 done
 cd "$(dirname "$0")"
-# Lines with a name and a host.
-entries() { sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p' "$1"; }
+# Lines with a name and a host. An editor may have added a byte order mark.
+entries() { LC_ALL=C tr -d '\000\200-\377' <"$1" | sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p'; }
 members=$(entries admin/members)
 host_of() { echo "$members" | awk -v "name=$1" '$1 "" == name { print $2 }'; }
 [ $# -gt 0 ] || set -- $(echo "$members" | cut -d ' ' -f 1)
@@ -130,6 +130,18 @@ done
     echo "deploy: not complete:$failed. Correct the cause above, and run: $0$options$failed" >&2
     exit 1
 }
+
+# The members that were not named must have the same archive too. One that is down cannot tell.
+for name in $(echo "$members" | cut -d ' ' -f 1); do
+    case " $* " in *" $name "*) continue ;; esac
+    host=$(host_of "$name")
+    case " $lost " in *" $host "*) continue ;; esac
+    found=$(settings_at "$host") && is_member "$found" || continue
+    send "$host" "install --seek ${mark#*=}" -C "$1" install || {
+        echo "deploy: $1 and $name have different archives. Correct the cause above, and run: $0$options $*" >&2
+        exit 1
+    }
+done
 
 # A member serves only with a majority, so this check follows all installations.
 seconds=60 idle=

@@ -8,6 +8,7 @@
 #   --await N    only waits for up to N seconds until the member serves
 #   --mark=TEXT  leaves this mark in the directory of the backup
 #   --find=TEXT  fails at the end if that directory lacks the mark
+#   --seek TEXT  only looks for the mark
 #   --leave      updates only the list, on a machine whose member is removed
 set -eu
 cd "$(dirname "$0")"
@@ -69,8 +70,21 @@ check_address() {
     echo "$own" | tr ' ' '\n' | grep -qxF "$address" ||
         refuse "$name needs the address $address, and this machine has:" $own". Use the folder of this machine."
 }
+# in_archive COMMAND TEXT: runs a command on the file with the mark, if the backup goes to a directory. A mount may hang.
+in_archive() {
+    archive=$(cd $to && setting BACKUP_TO | tr -d "\"'\r")
+    [ "${archive#/}" = "$archive" ] || runuser -u etcd -- timeout 20 sh -c "$1" "$archive/.deploy" "$2"
+}
+find_mark() {
+    in_archive 'grep -qsxF "$1" "$0"' "$1" ||
+        refuse "$archive of $(cd $to && setting NAME) is another directory than on the first machine. Check the mounts of both."
+}
 
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
+if [ "${1:-}" = --seek ]; then
+    find_mark "$2"
+    exit
+fi
 if [ "${1:-}" = --await ]; then
     left=$2
     until [ "$(systemctl is-active stanchion)" = active ]; do
@@ -167,14 +181,11 @@ else
     echo "$name is starting. Its log: journalctl -u stanchion"
 fi
 
-# The first machine of a `deploy` leaves a mark in the archive, and the others look for it. A mount may hang.
-archive=$(cd $to && setting BACKUP_TO | tr -d "\"'\r")
-in_archive() { [ "${archive#/}" = "$archive" ] || runuser -u etcd -- timeout 20 sh -c "$1" "$archive/.deploy" "$2"; }
+# The first machine of a `deploy` leaves a mark in the archive, and the others look for it.
 for argument in "$@"; do
     case $argument in
         --mark=*) in_archive 'echo "$1" >"$0"' "${argument#*=}" || refuse "$name cannot write $archive. Check its mount." ;;
-        --find=*) in_archive 'grep -qsxF "$1" "$0"' "${argument#*=}" ||
-            refuse "$archive of $name is another directory than on the first machine. Check the mounts of both." ;;
+        --find=*) find_mark "${argument#*=}" ;;
     esac
 done
 [ -z "$kept" ] || refuse "$name has all files except:$kept"

@@ -400,6 +400,16 @@ fn deploy_names_the_machine_with_another_archive() {
         complaint.contains("local of b is another directory") && complaint.contains("not complete: b."),
         "{complaint}"
     );
+    let complaint = site.deploy(&["b"]).unwrap_err();
+    assert!(complaint.contains("b and a have different archives"), "{complaint}");
+}
+
+#[test]
+fn deploy_reads_a_list_with_a_byte_order_mark() {
+    let site = Site::new();
+    let list = site.folder("admin/members");
+    fs::write(&list, format!("\u{feff}{}", fs::read_to_string(&list).unwrap())).unwrap();
+    assert!(site.deploy(&[]).unwrap().contains("These members serve: a b c"));
 }
 
 #[test]
