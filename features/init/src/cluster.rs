@@ -216,6 +216,12 @@ impl Cluster {
 
         // Nothing is written unless all certificates can be renewed.
         let mut files = vec![(admin.join(BALANCERS), lines(&balancers))];
+        for folder in &programs {
+            // The earlier certificate stays valid, and its revocation needs its serial number.
+            let kept =
+                (1..).map(|number| folder.join(format!("client.{number}.pem"))).find(|it| !it.exists());
+            files.push((kept.expect("the numbers do not end"), read(&folder.join("client.pem"))?));
+        }
         for (authority, certificates) in [(&self.clients, of_clients), (&self.peers, of_peers)] {
             let own =
                 authority.issuer.renew(&authority.certificate, &[], AUTHORITY_PERIOD)? + &authority.others;

@@ -97,7 +97,9 @@ async fn only_members_reach_the_peer_port_before_and_after_a_renewal() {
     let before = files(&dir);
     init(&parent, "renew").unwrap();
     check_ports(&dir).await;
-    let after = files(&dir);
+    let mut after = files(&dir);
+    let program = dir.join("clients/app");
+    assert_eq!(after.remove(&program.join("client.1.pem")).as_ref(), before.get(&program.join("client.pem")));
     assert!(before.keys().eq(after.keys()));
     for (path, content) in &before {
         let is_certificate =
