@@ -61,7 +61,7 @@ var Intended = []Difference{
 	},
 	{
 		"With `--auto-join`, a member with a late volume can need 20 s after the mount to serve.",
-		"It joins with a new id, and again on the volume. With etcd, it serves nothing before the mount.",
+		"It has joined on the empty mount point, and must join again on the volume. With etcd, it serves nothing before the mount.",
 		func(t Twins, f Finding) bool {
 			hasWaited := f.Call.Outcome != record.Refused && !isLost(f.Call)
 			return t.Day.Has(day.AutoJoin) && hasWaited && isIn(f.Member, t.Ours.During(moment(f.To).Widen(20*time.Second, 0), day.LateMount))
@@ -115,7 +115,7 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"If the majority needs a member that is stopped, its loss shows earlier.",
+		"If you stop a member that the majority needs, calls begin to fail sooner.",
 		"etcd waits up to 7 s for open streams, and votes meanwhile.",
 		func(t Twins, f Finding) bool {
 			return anyMoment(f.Widen(notice, 0), t.dependsOnLateStop)
