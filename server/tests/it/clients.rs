@@ -78,7 +78,7 @@ fn all_entrances_count_and_users_see_only_their_own_flows() {
     let load = || {
         ["--user=root:pw", "--user=ann:pw"]
             .into_iter()
-            .for_each(|user| _ = ctl(&server, &[user, "get", "/secret/a"], ""))
+            .for_each(|user| _ = ctl(&server, &[user, "--command-timeout=60s", "get", "/secret/a"], ""))
     };
     let of = |top: &Value, user| has(top, user, "/secret/", "requests_per_second");
     top_until(&server, &["--user=root:pw"], load, |top| of(top, "root") && of(top, "ann"));

@@ -518,6 +518,7 @@ async fn a_new_member_ends_without_its_directory_and_catches_up_after_a_restart(
         assert!(!new.ended().await.success());
         new.start();
         promoted(&members[0], id).await;
+        eventually("the vote", async || new.status().await.filter(|status| !status.is_learner)).await;
         assert_eq!(get(&new, "k").await.as_deref(), Some("49"));
     }
 }

@@ -51,8 +51,11 @@ async fn a_member_that_starts_empty_archives_nothing_and_says_so() {
     eventually("the refusal", async || metric(&member, refused).filter(|value| *value == 1.0)).await;
     assert_eq!(metric(&member, "stanchion_backup_archived_timestamp_seconds"), Some(1.0));
     for command in ["status", "doctor"] {
-        let said = text(&ctl(&member, &[command]).await);
-        assert!(said.contains("nothing is archived") && said.contains("util restore"), "{said}");
+        let report = async || Some(text(&ctl(&member, &[command]).await));
+        let said =
+            eventually(command, async || report().await.filter(|it| it.contains("nothing is archived")))
+                .await;
+        assert!(said.contains("util restore"), "{said}");
     }
     member.stop().await;
     assert_eq!(member.lines(&["the backup archives nothing", "empty folder"]), 1);

@@ -171,6 +171,17 @@ async fn the_token_of_a_forwarded_or_direct_watch_stream_stays_valid() {
 
 /// Adds a watcher to a Go client's stream after a newer token without a stream has expired at the member `sound`.
 async fn creates_a_late_watcher(member: &Member, sound: &Member, version: &str) {
+    // A forwarded stream ends if its member loses the substitute for a moment.
+    let first =
+        answered(async || late_confirmation(member, sound, version).await.map(Response::new)).await.unwrap();
+    assert!(first.created && !first.canceled, "{first:?}");
+}
+
+async fn late_confirmation(
+    member: &Member,
+    sound: &Member,
+    version: &str,
+) -> Result<pb::WatchResponse, Status> {
     let mut auth = pb::auth_client::AuthClient::new(member.channel());
     let login = pb::AuthenticateRequest { name: "root".into(), password: "secret".into() };
     let token = answered(async || auth.authenticate(login.clone()).await).await.unwrap().token;
@@ -184,12 +195,11 @@ async fn creates_a_late_watcher(member: &Member, sound: &Member, version: &str) 
     watch.metadata_mut().insert("token", token.parse().unwrap());
     let expiry = async {
         logins::until_idle_tokens_expire(sound, 8).await;
-        expired.send(()).unwrap();
+        let _ = expired.send(());
     };
     let mut client = pb::watch_client::WatchClient::new(member.channel());
     let (responses, ()) = tokio::join!(client.watch(watch), expiry);
-    let first = responses.unwrap().into_inner().message().await.unwrap().unwrap();
-    assert!(first.created && !first.canceled, "{first:?}");
+    Ok(responses?.into_inner().message().await?.unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

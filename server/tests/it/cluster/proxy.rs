@@ -79,6 +79,8 @@ async fn fill_cache(member: &Member, proxy: &Proxy, reader: &Client, value: &str
     put(member, "k", value).await;
     eventually("a cached value", async || {
         let hits = proxy.metric("etcd_grpc_proxy_cache_hits_total");
+        // The cache answers only within a second of a read from the cluster, and the metrics may take longer.
+        cached(reader).await?;
         (cached(reader).await? == value && proxy.metric("etcd_grpc_proxy_cache_hits_total") > hits)
             .then_some(())
     })

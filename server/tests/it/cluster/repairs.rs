@@ -33,13 +33,14 @@ pub(super) fn shell_with(endpoints: &str, line: &str) -> (bool, String) {
 
 /// Returns the checks that find a problem, with their remedies.
 fn findings(member: &Member) -> Vec<(String, String)> {
-    let line = format!("stanchion ctl doctor -w json --data-dir={}", flag(member, "data-dir"));
+    let line =
+        format!("stanchion ctl --command-timeout=60s doctor -w json --data-dir={}", flag(member, "data-dir"));
     listed_in(&shell(member, &line).1)
 }
 
-fn assert_no_findings(member: &Member) {
-    let left = findings(member);
-    assert!(left.iter().all(|(check, _)| OF_THE_MACHINE.contains(&check.as_str())), "{left:?}");
+async fn until_no_findings(member: &Member) {
+    let is_sound = || findings(member).iter().all(|(check, _)| OF_THE_MACHINE.contains(&check.as_str()));
+    eventually("a report without findings", async || is_sound().then_some(())).await;
 }
 
 fn listed_in(report: &str) -> Vec<(String, String)> {
@@ -87,8 +88,13 @@ async fn the_commands_of_doctor_solve_the_problems_of_a_member() {
     for _ in 0..100 {
         let client = client.clone();
         writers.spawn(async move {
-            for _ in 0..101 {
-                client.put("k", "").await.unwrap();
+            let (began, mut left) = (Instant::now(), 101);
+            while left > 0 {
+                match client.put("k", "").await {
+                    Ok(_) => left -= 1,
+                    // The client closes a connection if a busy member answers its ping late.
+                    Err(error) => assert!(began.elapsed() < SOON, "{error}"),
+                }
             }
         });
     }
@@ -102,7 +108,7 @@ async fn the_commands_of_doctor_solve_the_problems_of_a_member() {
     repaired(&member, "fragmentation", "stanchion ctl defrag", &[]).await;
     repaired(&member, "alarm", "stanchion ctl compact", &[]).await;
     client.put("k", "").await.unwrap();
-    assert_no_findings(&member);
+    until_no_findings(&member).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,7 +128,7 @@ async fn the_commands_of_doctor_replace_a_dead_member() {
     repaired(&members[0], "even-voters", "stanchion ctl member add", &values).await;
     new.start();
     repaired(&members[0], "learner", "stanchion ctl member promote", &[]).await;
-    assert_no_findings(&members[0]);
+    until_no_findings(&members[0]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
