@@ -3,7 +3,7 @@
 //! | source | loss |
 //! |---|---|
 //! | the own file, or one that a leader has sent | none |
-//! | the log from its first entry, values or the whole file of `--values-from`, the archive | none |
+//! | the log from its first entry, the own file with values of `--values-from`, the archive | none |
 //! | the result of an interrupted run, or the own file with its damaged values | these values |
 //! | its readable rows, or a file that the log does not continue, in a new cluster | history, and the writes that only the log has |
 //!
@@ -190,7 +190,6 @@ impl Planner<'_> {
         if self.try_received(reached)?
             || self.try_whole_log(reached)?
             || is_damaged && self.try_other_values()?
-            || self.try_other_database(reached)?
             || self.try_archive(reached)?
             || own.is_none() && !is_damaged && self.try_waiting()?
         {
@@ -204,7 +203,7 @@ impl Planner<'_> {
         }
         if own.is_none() && !is_damaged {
             return Err(error(
-                "the database is missing, and the log does not have all writes. Add --from with the archive, or --values-from with a snapshot. If \
+                "the database is missing, and the log does not have all writes. Add --from with the archive, or restore a snapshot. If \
                  the other members have a quorum, they repair this one",
             ));
         }
@@ -268,18 +267,6 @@ impl Planner<'_> {
         };
         self.plan.findings.push(format!("{} does not help with single values: {cause}", path.display()));
         Ok(false)
-    }
-
-    /// Tries the whole file of `--values-from`, which helps if the log has all later writes.
-    fn try_other_database(&mut self, reached: u64) -> Result<bool, Failure> {
-        let Some(path) = &self.request.values_from else { return Ok(false) };
-        let is_taken = self.try_file(path, reached)?;
-        if !is_taken {
-            self.plan
-                .findings
-                .push(format!("{} is damaged, or the log does not continue it", path.display()));
-        }
-        Ok(is_taken)
     }
 
     fn try_archive(&mut self, reached: u64) -> Result<bool, Failure> {
@@ -399,9 +386,7 @@ impl Planner<'_> {
     fn salvage(&mut self, file: &Path) -> Result<bool, Failure> {
         self.clear_draft()?;
         let is_whole = write_readable(self.context, file, &self.draft.db).map_err(|cause| {
-            error(format_args!(
-                "nothing can be salvaged ({cause}). Add --from or --values-from, or restore a backup"
-            ))
+            error(format_args!("nothing can be salvaged ({cause}). Add --from, or restore a snapshot"))
         })?;
         if !is_whole {
             self.plan

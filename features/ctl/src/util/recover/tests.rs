@@ -224,15 +224,13 @@ fn a_copy_with_other_damage_has_the_right_values() {
 }
 
 #[test]
-fn a_snapshot_that_the_log_continues_replaces_an_unreadable_database() {
+fn another_file_never_replaces_the_database() {
+    // Equal ids, indexes and terms do not show that it has the same history.
     let (disk, other) = (member(true), Path::new("/other.db"));
     small_file::write(&disk, other, &disk.read(&layout().db).unwrap()).unwrap();
-    edit(&disk, layout().db, "value-010", |bytes, at| bytes[at - at % 4096..][..4096].fill(0));
-    let request = || Recover { values_from: Some(other.into()), ..request() };
-    cut_everywhere(&disk, request, &["from /other.db", "lost   nothing"], &layout().db, |booted| {
-        has_entries(LAST)(booted);
-        assert_eq!(get(booted, 10), Some(value(10)));
-    });
+    disk.remove_file(&layout().db).unwrap();
+    let refusal = recover(&disk, &Recover { values_from: Some(other.into()), ..request() }).unwrap_err();
+    assert!(refusal.to_string().contains("restore a snapshot"), "{refusal}");
 }
 
 #[test]
