@@ -7,7 +7,7 @@
 //! | the result of an interrupted run, or the own file with its damaged values | these values |
 //! | its readable rows, or a file that the log does not continue, in a new cluster | history, and the writes that only the log has |
 //!
-//! A log loses its records from the first damage on, unless the database has the damaged ones.
+//! The database of another log is no source. A log loses its records from the first damage on, unless the database has the damaged ones.
 
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
@@ -42,6 +42,9 @@ const NO_OTHER_MEMBER: &str =
     "its cluster has no other member, so all keys are given up. To keep them, omit --set-aside";
 const AFTER_RESTORE: &str =
     "if a restore has written that database, repeat the restore instead, with the member's --wal-dir";
+const FOREIGN: &str = "the database belongs to another log. If a restore has written it, repeat the restore with the member's \
+                       --wal-dir. If the other members have a quorum, add --set-aside database. Otherwise add --from with the \
+                       archive, or restore a snapshot";
 const START: &str = "start the member";
 const AFTER_LOST_ENTRIES: &str = "run this command on each member that ends or waits for a new id. Start the member with the highest \
                                   last entry first, and then the others";
@@ -200,6 +203,9 @@ impl Planner<'_> {
                 self.plan.caution = Some(AFTER_RESTORE);
             }
             return Ok(());
+        }
+        if is_foreign {
+            return Err(error(FOREIGN));
         }
         if own.is_none() && !is_damaged {
             return Err(error(
@@ -361,6 +367,9 @@ impl Planner<'_> {
 
     /// The members at the end of the log.
     fn members(&self, database: &Database) -> Cluster {
+        if self.log.is_foreign(database) {
+            return self.log.members();
+        }
         self.log.with_changes(database.cluster.clone(), database.applied().index)
     }
 

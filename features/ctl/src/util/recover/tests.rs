@@ -233,9 +233,9 @@ fn another_file_never_replaces_the_database() {
     assert!(refusal.to_string().contains("restore a snapshot"), "{refusal}");
 }
 
-#[test]
-fn a_database_that_the_start_refuses_as_foreign_gets_a_plan() {
-    let (disk, layout) = (member(false), layout());
+/// A member in whose database a restore has written another cluster.
+fn with_foreign_database(is_restored: bool) -> SimDisk {
+    let (disk, layout) = (member(is_restored), layout());
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     let restored = Layout { wal: "/data/restored".into(), ..layout.clone() };
     let cluster = NewCluster {
@@ -251,6 +251,27 @@ fn a_database_that_the_start_refuses_as_foreign_gets_a_plan() {
         Options::default().segment_size(1 << 14),
     )
     .unwrap();
+    disk
+}
+
+#[test]
+fn a_foreign_database_founds_no_cluster_and_names_no_members() {
+    let disk = with_foreign_database(true);
+    assert!(start(&disk).is_err());
+    let refusal = recover(&disk, &request()).unwrap_err().to_string();
+    assert!(
+        refusal.contains("belongs to another log") && refusal.contains("--set-aside database"),
+        "{refusal}"
+    );
+    let plan = recover(&disk, &Recover { set_aside: Some(Part::All), yes: false, ..request() }).unwrap();
+    assert!(!plan.contains("no other member"), "{plan}");
+    recover(&disk, &Recover { set_aside: Some(Part::Database), ..request() }).unwrap();
+    assert!(!disk.exists(&layout().db).unwrap());
+}
+
+#[test]
+fn a_whole_log_replaces_a_foreign_database() {
+    let disk = with_foreign_database(false);
     assert!(matches!(start(&disk), Err(BootError::ForeignDatabase { .. })));
     let plan = recover(&disk, &request()).unwrap();
     assert!(plan.contains("belongs to another log") && plan.contains("repeat the restore"), "{plan}");
