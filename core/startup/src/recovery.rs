@@ -37,11 +37,12 @@ impl DirectoryLock {
 
 /// Says why a member without a log must not found a cluster. Clients would take its empty store for a deletion of their data.
 pub(crate) fn former_files(config: &Config) -> Option<String> {
-    let former =
-        [layout(config).former, config.data_dir.join(DAMAGED)].into_iter().find(|dir| dir.exists())?;
+    let layout = layout(config);
+    let places = [layout.former, layout.wal.join("former"), config.data_dir.join(DAMAGED)];
+    let former = places.into_iter().find(|dir| dir.exists())?;
     Some(format!(
         "{} has the former files of this member, so it founds no cluster. If its cluster has a quorum, {}. Otherwise run `{}`. \
-         For a new cluster, choose another --data-dir",
+         For a new cluster, use empty directories",
         former.display(),
         replacement(config),
         command(config)

@@ -121,6 +121,17 @@ async fn a_member_that_has_set_its_files_aside_founds_no_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_log_on_its_own_disk_prevents_a_new_cluster_too() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log").display().to_string();
+    let member = &mut with_balance(founders(1, dir.path(), &[("wal-dir", &log)])).await[0];
+    member.stop().await;
+    run(member, "rm -r $DATA/member");
+    run(member, &format!("stanchion util recover --data-dir $DATA --wal-dir {log} --set-aside all --yes"));
+    is_refused(member, "founds no cluster").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_archive_has_the_write_that_a_damaged_log_has_lost() {
     let dir = tempfile::tempdir().unwrap();
     let archive = dir.path().join("archive").display().to_string();
