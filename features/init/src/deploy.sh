@@ -26,8 +26,11 @@ while [ $# -gt 1 ]; do
     shift 2
 done
 cd "$(dirname "$0")"
-# Lines with a name and a host. An editor may have added a byte order mark.
-entries() { LC_ALL=C tr -d '\000\200-\377' <"$1" | sed -n 's|^[[:space:]]*\([^#].*\)=https://\[\{0,1\}\([^]]*\)]\{0,1\}:[0-9]*[[:space:]]*$|\1 \2|p'; }
+# Lines with a name and a host, as `stanchion init` reads them. An editor may have added a byte order mark.
+entries() {
+    LC_ALL=C tr -d '\000\200-\377[]' <"$1" | sed -n 's|^[[:space:]]*\([[:alnum:]._-]*\)=https://\(.*\):[0-9]*[[:space:]]*$|\1 \2|p' |
+        awk '{ print $1, tolower($2) }'
+}
 members=$(entries admin/members)
 host_of() { echo "$members" | awk -v "name=$1" '$1 "" == name { print $2 }'; }
 [ $# -gt 0 ] || set -- $(echo "$members" | cut -d ' ' -f 1)
@@ -77,7 +80,7 @@ settings_at() {
             cut -d = -f 2- | xargs -n 1
         cat /etc/stanchion/stanchion.conf'
 }
-is_member() { printf '%s\n' "$1" | grep -q '^ETCD_LISTEN_PEER_URLS='; }
+is_member() { printf '%s\n' "$1" | grep -q '^[[:space:]]*ETCD_LISTEN_PEER_URLS[[:space:]]*='; }
 # Filters settings. It keeps the last value of each one that does not belong to a single member.
 shared() {
     awk '{ gsub(/^[ \t]+|[ \t\r]+$/, ""); name = $0; sub(/ *=.*/, "", name) }

@@ -20,7 +20,8 @@ refuse() {
     echo "install: $*" >&2
     exit 1
 }
-setting() { sed -n "s/^ETCD_$1=//p" stanchion.conf | tail -n 1; }
+# setting NAME: prints the value as systemd reads it, without quotes and outer blanks.
+setting() { sed -n "s/[[:space:]]*\$//; s/^[[:space:]]*ETCD_$1[[:space:]]*=[[:space:]]*//p" stanchion.conf | tail -n 1 | tr -d "\"'"; }
 has_settings() { grep -qs '^[[:space:]]*[A-Za-z_]' "$@"; }
 # copy OWNER MODE FILE: a running member never reads a partial file.
 copy() {
@@ -64,7 +65,7 @@ check_period() {
 }
 # A member that listens on one address needs that one. With a host name, it listens on all.
 check_address() {
-    address=$(setting LISTEN_PEER_URLS | sed -E 's|,.*||; s|^https?://||; s|:[0-9]+[[:space:]]*$||' | tr -d '[]')
+    address=$(setting LISTEN_PEER_URLS | sed -E 's|,.*||; s|^https?://||; s|:[0-9]+$||' | tr -d '[]')
     case $address in 0.0.0.0 | :: | ::1 | 127.*) return ;; esac
     own=$(hostname -I) || refuse "install the program hostname, which lists the addresses of this machine."
     echo "$own" | tr ' ' '\n' | grep -qxF "$address" ||
@@ -72,7 +73,7 @@ check_address() {
 }
 # in_archive COMMAND TEXT: runs a command on the file with the mark, if the backup goes to a directory. A mount may hang.
 in_archive() {
-    archive=$(cd $to && setting BACKUP_TO | tr -d "\"'\r")
+    archive=$(cd $to && setting BACKUP_TO)
     [ "${archive#/}" = "$archive" ] || runuser -u etcd -- timeout 20 sh -c "$1" "$archive/.deploy" "$2"
 }
 find_mark() {
@@ -163,7 +164,7 @@ done
 copy root 644 members
 
 if has_settings $to/stanchion.conf && [ -n "$backup" ]; then
-    { echo && grep -E '^ETCD_BACKUP_(TO|KEY_FILE|CREDENTIALS_FILE)=' stanchion.conf; } >>$to/stanchion.conf
+    { echo && grep -E '^[[:space:]]*ETCD_BACKUP_(TO|KEY_FILE|CREDENTIALS_FILE)[[:space:]]*=' stanchion.conf; } >>$to/stanchion.conf
     echo "$name has the settings of the backup. They apply after: systemctl restart stanchion"
 elif has_settings $to/stanchion.conf; then
     cmp -s stanchion.conf $to/stanchion.conf || echo "$to/stanchion.conf stays as it is; change settings there."

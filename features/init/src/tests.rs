@@ -407,11 +407,21 @@ fn deploy_names_the_machine_with_another_archive() {
 }
 
 #[test]
-fn deploy_reads_a_list_with_a_byte_order_mark() {
+fn the_scripts_read_edited_files_as_the_programs_do() {
     let site = Site::new();
-    let list = site.folder("admin/members");
-    fs::write(&list, format!("\u{feff}{}", fs::read_to_string(&list).unwrap())).unwrap();
-    assert!(site.deploy(&[]).unwrap().contains("These members serve: a b c"));
+    let archive = site.0.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    init(&site.0, &format!("backup {}", archive.display())).unwrap();
+    let edit = |file: &str, edit: &dyn Fn(String) -> String| {
+        fs::write(site.folder(file), edit(fs::read_to_string(site.folder(file)).unwrap())).unwrap();
+    };
+    let spread = |text: String| text.lines().map(|line| format!("  {line} \r\n")).collect::<String>();
+    edit("admin/members", &|text| format!("\u{feff}{}  # d=https://10.0.0.4:2380\n", spread(text)));
+    for file in ["a/stanchion.conf", "b/stanchion.conf", "c/stanchion.conf"] {
+        edit(file, &|text| spread(text + &format!("ETCD_BACKUP_TO=\"{}\"\n", archive.display())));
+    }
+    assert!(site.deploy(&[]).unwrap().contains("These members serve: a b c\n"));
+    assert!(archive.join(".deploy").exists());
 }
 
 #[test]
