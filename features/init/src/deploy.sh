@@ -4,7 +4,7 @@
 # It installs new machines, adds members and renews certificates. A new machine needs the settings of a present member.
 #   --remove     permits the removal of this member, which admin/members no longer has
 #   --replace    installs this certificate also if it has other names or authorities than that of the machine
-# It ends by checking that each member runs, and has the same directory for the backup.
+# It checks that each member runs, and has the same directory for the backup.
 # `stanchion init` rewrites this script.
 set -eu
 usage() {
@@ -123,28 +123,26 @@ MESSAGE
     return 1
 }
 
+# The present members compare their archives first, so that no machine begins a second one. One that is down cannot tell.
 failed= lost= mark=--mark=$(date +%s)-$$
+for name in $(echo "$members" | cut -d ' ' -f 1); do
+    host=$(host_of "$name")
+    found=$(settings_at "$host") || { lost="$lost $host" && continue; }
+    is_member "$found" || continue
+    send "$host" "install --compare $mark" -C "$1" install && mark=--find=${mark#*=} || [ $? = 3 ] || failed="$failed $name"
+done
+[ -z "$failed" ] || mark=--find=${mark#*=}
+
 for name in "$@"; do
     host=$(host_of "$name")
     fits "$name" "$host" && send "$host" "install $mark$leaving$replaced" -C "$name" . && mark=--find=${mark#*=} ||
         failed="$failed $name"
 done
 [ -z "$failed" ] || {
-    echo "deploy: not complete:$failed. Correct the cause above, and run: $0$options$failed" >&2
+    set -- $(printf '%s\n' $failed | sort -u)
+    echo "deploy: not complete: $*. Correct the cause above, and run: $0$options $*" >&2
     exit 1
 }
-
-# The members that were not named must have the same archive too. One that is down cannot tell.
-for name in $(echo "$members" | cut -d ' ' -f 1); do
-    case " $* " in *" $name "*) continue ;; esac
-    host=$(host_of "$name")
-    case " $lost " in *" $host "*) continue ;; esac
-    found=$(settings_at "$host") && is_member "$found" || continue
-    send "$host" "install --seek ${mark#*=}" -C "$1" install || {
-        echo "deploy: $1 and $name have different archives. Correct the cause above, and run: $0$options $*" >&2
-        exit 1
-    }
-done
 
 # A member serves only with a majority, so this check follows all installations.
 seconds=60 idle=

@@ -5,16 +5,17 @@
 # but adds those of `stanchion init backup`. The folder may be outdated, so other changes need an argument:
 #   NAME=HOST    this member may be removed from the list
 #   FILE         this certificate may get other names or authorities
-#   --await N    only waits for up to N seconds until the member serves
-#   --mark=TEXT  leaves this mark in the directory of the backup
-#   --find=TEXT  fails at the end if that directory lacks the mark
-#   --seek TEXT  only looks for the mark
+#   --await N    only waits for up to N seconds until the member has started
+#   --mark=TEXT  leaves this mark in the directory of a backup that the machine begins
+#   --find=TEXT  begins no backup in a directory without this mark
+#   --compare    only applies the following --mark or --find to the present backup. Ends with 3 if that has no directory
 #   --leave      updates only the list, on a machine whose member is removed
 set -eu
 cd "$(dirname "$0")"
 to=/etc/stanchion
 units=/etc/systemd/system
 permitted=$(printf '%s\n' "$@")
+mark=$(echo "$permitted" | grep -E '^--(mark|find)=') || true
 
 refuse() {
     echo "install: $*" >&2
@@ -71,19 +72,22 @@ check_address() {
     echo "$own" | tr ' ' '\n' | grep -qxF "$address" ||
         refuse "$name needs the address $address, and this machine has:" $own". Use the folder of this machine."
 }
-# in_archive COMMAND TEXT: runs a command on the file with the mark, if the backup goes to a directory. A mount may hang.
-in_archive() {
-    archive=$(cd $to && setting BACKUP_TO)
-    [ "${archive#/}" = "$archive" ] || runuser -u etcd -- timeout 20 sh -c "$1" "$archive/.deploy" "$2"
-}
-find_mark() {
-    in_archive 'grep -qsxF "$1" "$0"' "$1" ||
-        refuse "$archive of $(cd $to && setting NAME) is another directory than on the first machine. Check the mounts of both."
+# in_archive COMMAND: runs a command with the file of the mark, and its text. A mount may hang.
+in_archive() { runuser -u etcd -- timeout 20 sh -c "$1" "$backup/.deploy" "${mark#*=}"; }
+# The first machine of a `deploy` leaves a mark in the archive, and the others look for it.
+compare_archive() {
+    case $mark in
+        --mark=*) in_archive 'echo "$1" >"$0"' || refuse "$name cannot write $backup. Check its mount." ;;
+        --find=*) in_archive 'grep -qsxF "$1" "$0"' ||
+            refuse "$backup of $name is another directory than on the first machine. Check the mounts of both." ;;
+    esac
 }
 
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
-if [ "${1:-}" = --seek ]; then
-    find_mark "$2"
+if [ "${1:-}" = --compare ]; then
+    name=$(cd $to && setting NAME) backup=$(cd $to && setting BACKUP_TO)
+    [ "${backup#/}" != "$backup" ] || exit 3
+    compare_archive
     exit
 fi
 if [ "${1:-}" = --await ]; then
@@ -125,6 +129,7 @@ if has_settings $to/stanchion.conf && { [ -e $to/backup.keys ] || grep -q '^[[:s
 fi
 if [ "${backup#/}" != "$backup" ]; then
     [ -d "$backup" ] || refuse "$backup is missing. Mount the directory for the backup on each machine."
+    case $mark in --find=*) compare_archive ;; esac
     # An empty directory of root is a new one. A file server may refuse the change. A directory that only awaits its mount must stay
     # closed, or the member would begin a second archive there.
     if mountpoint -q "$backup" || [ "$(entries members | wc -l)" = 1 ]; then
@@ -133,6 +138,7 @@ if [ "${backup#/}" != "$backup" ]; then
     runuser -u etcd -- test -w "$backup" ||
         refuse "the user etcd cannot write $backup. Check that it is mounted. Then give etcd this right, and the same id on all" \
             "machines; here it has $(id -u etcd)."
+    case $mark in --mark=*) compare_archive ;; esac
 fi
 
 # Until the settings are installed, no member uses the certificates of this machine.
@@ -182,11 +188,4 @@ else
     echo "$name is starting. Its log: journalctl -u stanchion"
 fi
 
-# The first machine of a `deploy` leaves a mark in the archive, and the others look for it.
-for argument in "$@"; do
-    case $argument in
-        --mark=*) in_archive 'echo "$1" >"$0"' "${argument#*=}" || refuse "$name cannot write $archive. Check its mount." ;;
-        --find=*) find_mark "${argument#*=}" ;;
-    esac
-done
 [ -z "$kept" ] || refuse "$name has all files except:$kept"

@@ -199,7 +199,8 @@ fn deploy_refuses_a_former_list() {
 }
 
 /// Functions that stand for the programs that need root or a network. Each machine is a folder below `machines`, and one without a folder
-/// does not answer. `ssh` runs its command and the script `install` with the paths of that folder.
+/// does not answer. `ssh` runs its command and the script `install` with the paths of that folder. A machine with the file
+/// `alone` has an archive of its own.
 const MACHINES: &str = r#"
     root=
     id() { echo 0; }
@@ -207,7 +208,7 @@ const MACHINES: &str = r#"
     find() { : >"$root/opened"; }
     sync() { :; }
     sleep() { :; }
-    runuser() { shift 3 && "$@"; }
+    runuser() { shift 3 && { [ ! -e "$root/alone" ] || set -- "$1" "$2" "$3" "$4" "$5" "$root/.deploy" "$7"; } && "$@"; }
     hostname() { cat "$root/addresses" 2>/dev/null || echo "${root##*/} "; }
     date() { cat "$root/clock" 2>/dev/null || command date "$@"; }
     install() { shift 4 && cp "$@"; }
@@ -402,8 +403,28 @@ fn deploy_names_the_machine_with_another_archive() {
         complaint.contains("local of b is another directory") && complaint.contains("not complete: b."),
         "{complaint}"
     );
-    let complaint = site.deploy(&["b"]).unwrap_err();
-    assert!(complaint.contains("b and a have different archives"), "{complaint}");
+    for name in ["a", "b"] {
+        assert!(site.deploy(&[name]).unwrap_err().contains("not complete: b."), "{name}");
+    }
+}
+
+#[test]
+fn a_new_machine_with_another_archive_does_not_start() {
+    let site = Site::new();
+    let archive = site.0.path().join("archive");
+    fs::create_dir(&archive).unwrap();
+    init(&site.0, &format!("backup {}", archive.display())).unwrap();
+    site.deploy(&[]).unwrap();
+    // The first machine is replaced, and does not see what the others write.
+    site.renew(1);
+    append(&site.machine(1).join("mounted"), "");
+    append(&site.machine(1).join("alone"), "");
+    let before = files(&site.machine(1));
+    for names in [&[][..], &["a"]] {
+        let complaint = site.deploy(names).unwrap_err();
+        assert!(complaint.contains("archive of a is another directory"), "{complaint}");
+        assert!(files(&site.machine(1)) == before);
+    }
 }
 
 #[test]
