@@ -144,13 +144,13 @@ done
     exit 1
 }
 
-# A member serves only with a majority, so this check follows all installations.
+# A member completes its start only with a majority, so this check follows all installations.
 seconds=60 idle=
 for name in "$@"; do
     send "$(host_of "$name")" "install --await $seconds" -C "$name" install || idle="$idle $name" seconds=0
 done
 [ -z "$idle" ] || {
-    echo "deploy: all files are installed, but these members do not serve:$idle. Their logs: journalctl -u stanchion" >&2
+    echo "deploy: all files are installed, but these members have not started:$idle. Their logs: journalctl -u stanchion" >&2
     exit 1
 }
-echo "These members serve:" "$@"
+echo "These members run:" "$@"

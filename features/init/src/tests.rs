@@ -385,7 +385,7 @@ fn deploy_names_a_stopped_member() {
     assert!(!site.deploy(&["a"]).unwrap().contains("stopped"));
     fs::write(site.machine(1).join("state"), "inactive\n").unwrap();
     let complaint = site.deploy(&["a", "b"]).unwrap_err();
-    assert!(complaint.contains("a is stopped") && complaint.contains("do not serve: a."), "{complaint}");
+    assert!(complaint.contains("a is stopped") && complaint.contains("have not started: a."), "{complaint}");
 }
 
 #[test]
@@ -396,7 +396,7 @@ fn deploy_names_the_machine_with_another_archive() {
         fs::create_dir(directory).unwrap();
     }
     init(&site.0, &format!("backup {}", shared.display())).unwrap();
-    assert!(site.deploy(&[]).unwrap().contains("These members serve: a b c"));
+    assert!(site.deploy(&[]).unwrap().contains("These members run: a b c"));
     append(&site.settings(2), &format!("ETCD_BACKUP_TO={}\n", local.display()));
     let complaint = site.deploy(&[]).unwrap_err();
     assert!(
@@ -441,7 +441,7 @@ fn the_scripts_read_edited_files_as_the_programs_do() {
     for file in ["a/stanchion.conf", "b/stanchion.conf", "c/stanchion.conf"] {
         edit(file, &|text| spread(text + &format!("ETCD_BACKUP_TO=\"{}\"\n", archive.display())));
     }
-    assert!(site.deploy(&[]).unwrap().contains("These members serve: a b c\n"));
+    assert!(site.deploy(&[]).unwrap().contains("These members run: a b c\n"));
     assert!(archive.join(".deploy").exists());
 }
 
