@@ -209,18 +209,19 @@ impl Cluster {
         balancers.extend_from_slice(added);
         balancers.sort();
         balancers.dedup();
-        let mut of_clients = vec![admin.join("root.pem")];
-        of_clients.extend(machines().map(|folder| folder.join("server.pem")));
-        of_clients.extend(programs.iter().map(|folder| folder.join("client.pem")));
+        let mut of_users = vec![admin.join("root.pem")];
+        of_users.extend(programs.iter().map(|folder| folder.join("client.pem")));
+        let of_clients: Vec<PathBuf> =
+            machines().map(|folder| folder.join("server.pem")).chain(of_users.clone()).collect();
         let of_peers = machines().map(|folder| folder.join("peer.pem")).collect();
 
         // Nothing is written unless all certificates can be renewed.
         let mut files = vec![(admin.join(BALANCERS), lines(&balancers))];
-        for folder in &programs {
+        for file in of_users.iter().chain([&admin.join("browser.pem")]) {
             // The earlier certificate stays valid, and its revocation needs its serial number.
             let kept =
-                (1..).map(|number| folder.join(format!("client.{number}.pem"))).find(|it| !it.exists());
-            files.push((kept.expect("the numbers do not end"), read(&folder.join("client.pem"))?));
+                (1..).map(|number| file.with_extension(format!("{number}.pem"))).find(|it| !it.exists());
+            files.push((kept.expect("the numbers do not end"), read(file)?));
         }
         for (authority, certificates) in [(&self.clients, of_clients), (&self.peers, of_peers)] {
             let own =

@@ -98,8 +98,10 @@ async fn only_members_reach_the_peer_port_before_and_after_a_renewal() {
     init(&parent, "renew").unwrap();
     check_ports(&dir).await;
     let mut after = files(&dir);
-    let program = dir.join("clients/app");
-    assert_eq!(after.remove(&program.join("client.1.pem")).as_ref(), before.get(&program.join("client.pem")));
+    for name in ["clients/app/client", "admin/root", "admin/browser"] {
+        let [kept, own] = ["1.pem", "pem"].map(|end| dir.join(name).with_extension(end));
+        assert_eq!(after.remove(&kept).as_ref(), Some(&before[&own]), "{name}");
+    }
     assert!(before.keys().eq(after.keys()));
     for (path, content) in &before {
         let is_certificate =
