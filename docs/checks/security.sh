@@ -11,3 +11,7 @@ for holder in app client m2; do
     if members_as $holder; then echo "the peer port has accepted $holder.pem"; exit 1; fi
 done
 until grep 'rejected connection on peer endpoint' stanchion.log; do sleep 0.2; done
+
+#@ end
+openssl verify -crl_check -CAfile ca.pem -CRLfile crl.pem app.pem
+{ openssl verify -crl_check -CAfile ca.pem -CRLfile crl.pem client.pem 2>&1 || true; } | grep 'certificate revoked'
