@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use stanchion_mvcc::Applied;
 use stanchion_replica::boot::{Layout, NewCluster, identity_of_log};
 use stanchion_replica::membership::Cluster;
-use stanchion_replica::repair::{Journal, Remedy, read_log_end};
+use stanchion_replica::repair::{Journal, Remedy, peers_can_repair, read_log_end};
 use stanchion_snap::DIR_MODE;
 use stanchion_wal::{DurableEnd, Salvaged, SnapshotId};
 
@@ -50,6 +50,8 @@ const AFTER_LOST_ENTRIES: &str = "run this command on each member that ends or w
                                   last entry first, and then the others";
 const AFTER_NEW_DATABASE: &str =
     "start all members. With three voters or more, this one repairs those with a damaged database";
+const AFTER_DAMAGED_VALUES: &str = "run this command with --set-aside database on each other damaged member, because it would \
+                                    refuse these values. Then start all members";
 const AFTER_FOUNDING: &str = "start the member, with a new --backup-to if it has one. On each other member, run this command with \
                               --set-aside all, and add it with `stanchion ctl member add`, unless --auto-join does it";
 const AFTER_LEAVING: &str = "run `stanchion ctl member replace` at another member, and start this one as that command says. With \
@@ -219,6 +221,9 @@ impl Planner<'_> {
             self.plan.losses.push(keys);
             if self.try_draft(&readable, ("with its damaged values", Remedy::Rewritten), 0)? {
                 self.plan.caution = self.plan.caution.and(Some(ASK_OTHER_COPIES));
+                if self.plan.next == AFTER_NEW_DATABASE {
+                    self.plan.next = AFTER_DAMAGED_VALUES;
+                }
                 return Ok(());
             }
         } else if !is_damaged {
@@ -467,9 +472,11 @@ impl Planner<'_> {
             return Err(error("the log is unusable too, so the member needs a new id: use --set-aside all"));
         }
         let members = if let Checked::Sound(own) = checked { self.members(own) } else { self.log.members() };
-        if (1..3).contains(&members.voters().count()) {
+        let own = self.log.identity.map_or(0, |own| own.member_id);
+        if members.voters().next().is_some() && !peers_can_repair(&members, own) {
             return Err(error(
-                "with fewer than three voters, no majority can send another database; omit --set-aside",
+                "with fewer than three voters, no majority can send another database. For a damaged one, omit --set-aside. For a \
+                 different one, restore the cluster from a snapshot of the right member",
             ));
         }
         match checked {

@@ -196,7 +196,7 @@ fn damaged_values_are_named_and_accepted() {
     cut_everywhere(
         &disk,
         request,
-        &["2 in all", r#""010" "012""#, "--values-from"],
+        &["2 in all", r#""010" "012""#, "--values-from", "--set-aside database"],
         &layout().db,
         |booted| {
             has_entries(LAST)(booted);
