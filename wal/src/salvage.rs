@@ -32,6 +32,8 @@ pub struct Salvaged {
     metadata: Bytes,
     state: HardState,
     entries: Vec<Entry>,
+    /// Sequence number of the segment with the durable end, which may be lost.
+    end_seq: Option<u64>,
 }
 
 impl Salvaged {
@@ -46,6 +48,7 @@ impl Salvaged {
         snapshot: SnapshotId,
         mut end: Option<&DurableEnd>,
     ) -> Result<Option<Self>> {
+        let end_seq = end.map(|end| end.place.0);
         let mut reader =
             Reader { snapshot, metadata: end.map(|end| end.metadata.clone()), ..Reader::default() };
         for name in dir::segments(disk, dir)? {
@@ -65,7 +68,7 @@ impl Salvaged {
             reader.lose();
             reader.reach(end);
         }
-        Ok(reader.finish())
+        Ok(reader.finish(end_seq))
     }
 
     /// Replaces the log by one segment that begins with `mark`, the record of the snapshot. The former segments get the suffix
@@ -90,7 +93,9 @@ impl Salvaged {
         }
 
         let former = dir::segments(&**disk, dir)?;
-        let name = SegmentName { seq: former.last().map_or(0, |last| last.seq + 1), index: mark.index };
+        // The new segment follows the durable end, which would otherwise report it as too short.
+        let last = former.last().map(|last| last.seq).max(self.end_seq);
+        let name = SegmentName { seq: last.map_or(0, |seq| seq.saturating_add(1)), index: mark.index };
         Draft::lock(&**disk, dir)?.publish(name, &records, records.len() as u64)?;
         for name in disk.list(dir).map_err(|e| Error::io("list", dir, e))? {
             if is_broken(&name) {
@@ -235,17 +240,17 @@ impl Reader {
         }
     }
 
-    fn finish(self) -> Option<Salvaged> {
+    fn finish(self, end_seq: Option<u64>) -> Option<Salvaged> {
         let (state, index) = (self.state?, self.snapshot.index);
         #[cfg(feature = "mutants")]
         if crate::mutant::active(crate::mutant::Mutant::SalvageDropsEntries) {
             let state = HardState { commit: index, ..state };
-            return Some(Salvaged { metadata: self.metadata?, state, entries: Vec::new() });
+            return Some(Salvaged { metadata: self.metadata?, state, entries: Vec::new(), end_seq });
         }
         // A later snapshot or commit index proves that entries are missing.
         let is_behind = self.newest_mark > index || state.commit > index + self.entries.len() as u64;
         let is_sound = self.is_complete && self.is_attached && !is_behind && state.term >= self.snapshot.term;
         let state = HardState { commit: state.commit.max(index), ..state };
-        is_sound.then_some(Salvaged { metadata: self.metadata?, state, entries: self.entries })
+        is_sound.then_some(Salvaged { metadata: self.metadata?, state, entries: self.entries, end_seq })
     }
 }

@@ -85,6 +85,17 @@ fn damage_is_noticed_and_a_salvage_loses_nothing() {
 }
 
 #[test]
+fn a_log_opens_after_the_salvage_of_a_lost_last_segment() {
+    let (disk, end) = sample();
+    let last = disk.list(DIR.as_ref()).unwrap().into_iter().rfind(|name| name.ends_with(".wal")).unwrap();
+    disk.remove_file(&Path::new(DIR).join(last)).unwrap();
+    let (disk, mark): (Arc<dyn Disk>, _) = (Arc::new(disk), SnapshotMark::new(LAST, 2));
+    let rest = Salvaged::read(&*disk, DIR.as_ref(), mark.id(), Some(&end)).unwrap().unwrap();
+    rest.write(&disk, DIR.as_ref(), &mark, false).unwrap();
+    assert_eq!(reopen(&disk, LAST, &end).unwrap(), (Vec::new(), HardState { commit: LAST, ..STATE }));
+}
+
+#[test]
 fn a_later_record_of_the_empty_snapshot_drops_no_entry() {
     let disk = SimDisk::new(1);
     let mut wal = Wal::create(Arc::new(disk.clone()), DIR, b"member", options()).unwrap();
