@@ -3,8 +3,10 @@
 //! | source | loss |
 //! |---|---|
 //! | the own file, or one that a leader has sent | none |
-//! | the log from its first entry, the own file with values of `--values-from`, the archive | none |
-//! | the result of an interrupted run, or the own file with its damaged values | these values |
+//! | a sound log from its first entry, the own file with values of `--values-from`, the archive | none |
+//! | the result of an interrupted run | the values that it has named |
+//! | the beginning of a log, unless the own file has later entries | the end of that log |
+//! | the own file with its damaged values | these values |
 //! | its readable rows, or a file that the log does not continue, in a new cluster | history, and the writes that only the log has |
 //!
 //! The database of another log is no source. A log loses its records from the first damage on, unless the database has the damaged ones.
@@ -38,6 +40,8 @@ const ONLY_WITHOUT_QUORUM: &str = "if the other members have a quorum, they have
                                    all instead";
 const ASK_OTHER_COPIES: &str = "another member may have the right values: first add --values-from with its snapshot or its database. \
                                 If one of three voters or more is sound, start all instead, and it repairs this one";
+const ASK_LATER_COPIES: &str = "the lost entries may have added members. If the other members have a quorum, run this command \
+                                with --set-aside all instead. If the archive or a snapshot has later writes, add --from, or restore it";
 const NO_OTHER_MEMBER: &str =
     "its cluster has no other member, so all keys are given up. To keep them, omit --set-aside";
 const AFTER_RESTORE: &str =
@@ -144,7 +148,7 @@ impl Planner<'_> {
         match (self.request.set_aside, checked) {
             (Some(Part::All), checked) => {
                 self.give_up(Step::SetMemberAside, AFTER_LEAVING);
-                if matches!(&checked, Checked::Sound(own) if self.members(own).members().count() == 1) {
+                if self.own_members(&checked).members().count() == 1 {
                     self.plan.caution = Some(NO_OTHER_MEMBER);
                 }
             }
@@ -193,10 +197,11 @@ impl Planner<'_> {
         let is_foreign = own.as_ref().is_some_and(|own| self.log.is_foreign(own));
         let reached = if is_foreign { 0 } else { applied_index(disk, &db) };
         if self.try_received(reached)?
-            || self.try_whole_log(reached)?
+            || self.log.fault.is_none() && self.try_replay(reached)?
             || is_damaged && self.try_other_values()?
             || self.try_archive(reached)?
             || own.is_none() && !is_damaged && self.try_waiting()?
+            || self.log.fault.is_some() && self.try_beginning_of_log(reached, is_damaged)?
         {
             if is_foreign {
                 self.plan
@@ -253,13 +258,31 @@ impl Planner<'_> {
         self.try_draft(&database, (&format!("from {}", path.display()), Remedy::Rewritten), reached)
     }
 
-    fn try_whole_log(&mut self, reached: u64) -> Result<bool, Failure> {
+    /// Tries an empty database, to which the next start applies the log.
+    fn try_replay(&mut self, reached: u64) -> Result<bool, Failure> {
         let empty = Database::default();
         let is_whole = self.log.has_entries_after(Applied::default()) && self.log.last_index() >= reached;
         let Some(way) = self.log_way(&empty)?.filter(|_| is_whole) else { return Ok(false) };
-        self.plan.findings.push("the log has all writes, and the next start applies them again".to_owned());
+        self.plan
+            .findings
+            .push("the log has its first entry, and the next start applies all entries again".to_owned());
         self.adopt(&empty, Some((Step::SetDatabaseAside, Remedy::Replayed)), way);
         Ok(true)
+    }
+
+    /// Tries the replay of a log that has lost entries.
+    fn try_beginning_of_log(&mut self, mut reached: u64, is_damaged: bool) -> Result<bool, Failure> {
+        if is_damaged && reached == 0 && self.log.has_entries_after(Applied::default()) {
+            // A file without its last pages shows its last entry only after a salvage.
+            self.clear_draft()?;
+            let readable = write_readable(self.context, &self.layout.db, &self.draft.db);
+            reached = readable.map_or(0, |_| applied_index(&self.context.disk, &self.draft.db));
+        }
+        let is_taken = self.try_replay(reached)?;
+        if is_taken {
+            self.plan.caution = Some(ASK_LATER_COPIES);
+        }
+        Ok(is_taken)
     }
 
     fn try_other_values(&mut self) -> Result<bool, Failure> {
@@ -372,10 +395,16 @@ impl Planner<'_> {
 
     /// The members at the end of the log.
     fn members(&self, database: &Database) -> Cluster {
-        if self.log.is_foreign(database) {
-            return self.log.members();
-        }
         self.log.with_changes(database.cluster.clone(), database.applied().index)
+    }
+
+    /// The same for the member's present file, whose list counts only if it is sound and belongs to the log.
+    fn own_members(&self, checked: &Checked) -> Cluster {
+        match checked {
+            Checked::Sound(own) if !self.log.is_foreign(own) => self.members(own),
+            _ if self.log.fault.is_none() => self.log.members(),
+            _ => Cluster::default(),
+        }
     }
 
     /// Describes the loss if the member accepts its damaged values.
@@ -471,7 +500,7 @@ impl Planner<'_> {
         if self.log.fault.is_some() {
             return Err(error("the log is unusable too, so the member needs a new id: use --set-aside all"));
         }
-        let members = if let Checked::Sound(own) = checked { self.members(own) } else { self.log.members() };
+        let members = self.own_members(checked);
         let own = self.log.identity.map_or(0, |own| own.member_id);
         if members.voters().next().is_some() && !peers_can_repair(&members, own) {
             return Err(error(

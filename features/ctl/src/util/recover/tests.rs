@@ -184,9 +184,33 @@ fn damage_in_applied_entries_loses_nothing() {
 fn a_whole_log_replaces_a_damaged_database() {
     let disk = member(false);
     flip(&disk, layout().db, "value-010");
-    cut_everywhere(&disk, request, &["the log has all writes", "lost   nothing"], &layout().db, |booted| {
-        assert_eq!((booted.applier.applied().index, booted.start.entries.len() as u64), (0, LAST));
-    });
+    cut_everywhere(
+        &disk,
+        request,
+        &["applies all entries again", "lost   nothing"],
+        &layout().db,
+        |booted| {
+            assert_eq!((booted.applier.applied().index, booted.start.entries.len() as u64), (0, LAST));
+        },
+    );
+}
+
+#[test]
+fn the_beginning_of_a_damaged_log_is_the_last_source() {
+    let (disk, db) = (member(false), layout().db);
+    flip(&disk, SEGMENT, "entry-008");
+    let (plan, bytes) = (|| recover(&disk, &Recover { yes: false, ..request() }), disk.read(&db).unwrap());
+    let last_page = bytes.iter().rposition(|byte| *byte != 0).unwrap() / 4096 * 4096;
+    small_file::write(&disk, &db, &bytes[..last_page]).unwrap();
+    let salvage = plan().unwrap();
+    assert!(!salvage.contains("applies all entries"), "{salvage}");
+
+    disk.remove_file(&db).unwrap();
+    let replay = plan().unwrap();
+    assert!(
+        replay.contains("last certain entry is 7") && replay.contains("may have added members"),
+        "{replay}"
+    );
 }
 
 #[test]
