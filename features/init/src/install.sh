@@ -132,7 +132,7 @@ if [ "${backup#/}" != "$backup" ]; then
     case $mark in --find=*) compare_archive ;; esac
     # An empty directory of root is a new one. A file server may refuse the change. A directory that only awaits its mount must stay
     # closed, or the member would begin a second archive there.
-    if mountpoint -q "$backup" || [ "$(entries members | wc -l)" = 1 ]; then
+    if mountpoint -q "$backup"; then
         find "$backup/" -maxdepth 0 -empty -user root -exec chown etcd {} + || true
     fi
     runuser -u etcd -- test -w "$backup" ||
