@@ -109,7 +109,8 @@ fits() {
         [ "$own" != "$theirs" ] || return 0
     done
     if [ -z "$model" ]; then
-        [ -z "$silent" ] || echo "deploy: the settings of the other members are unknown. $1 begins with $PWD/$1/stanchion.conf." >&2
+        [ -z "$silent" ] || echo "deploy: the settings of the other members are unknown, and so is their archive." \
+            "$1 begins with $PWD/$1/stanchion.conf." >&2
         return 0
     fi
     cat >&2 <<MESSAGE

@@ -40,7 +40,10 @@ former_settings() {
     done
 }
 # entries LIST: prints its members as NAME=HOST.
-entries() { grep -sv '^[[:space:]]*#' "$1" | tr ', \t\r' '\n' | sed -n 's|:[0-9]*$||; s|=https*://|=|p' | tr -d '[]'; }
+entries() {
+    cat "$1" 2>/dev/null | LC_ALL=C tr -d '\000\200-\377[]' | grep -v '^[[:space:]]*#' | tr ', \t\r' '\n' |
+        sed -n 's|:[0-9]*$||; s|=https*://|=|p'
+}
 check_removals() {
     removed=$(entries $to/members | grep -vxF -e "$(entries members)" -e "$permitted") || return 0
     refuse "this folder would remove" $removed "from the cluster. If your directory is an old copy, use the newest one. If that is lost," \
@@ -106,6 +109,7 @@ if [ "${1:-}" = --leave ]; then
     exit
 fi
 name=$(setting NAME)
+[ -n "$name" ] || refuse "stanchion.conf of this folder has no ETCD_NAME. Save it as UTF-8, with the settings of stanchion init."
 { systemctl cat stanchion && id etcd; } >/dev/null 2>&1 || refuse "install the package stanchion first"
 if [ -e $to/peer-key.pem ]; then
     cmp -s peer-key.pem $to/peer-key.pem ||

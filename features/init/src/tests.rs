@@ -445,6 +445,11 @@ fn the_scripts_read_edited_files_as_the_programs_do() {
     }
     assert!(site.deploy(&[]).unwrap().contains("These members run: a b c\n"));
     assert!(archive.join(".deploy").exists());
+
+    fs::copy(site.folder("admin/members"), site.machine(1).join("etc/stanchion/members")).unwrap();
+    site.deploy(&[]).unwrap();
+    edit("a/stanchion.conf", &|text| text.chars().flat_map(|letter| [letter, '\0']).collect());
+    assert!(site.deploy(&[]).unwrap_err().contains("Save it as UTF-8"));
 }
 
 #[test]
