@@ -5,7 +5,7 @@
 //! | the own file, or one that a leader has sent | none |
 //! | a sound log from its first entry, the own file with values of `--values-from`, the archive | none |
 //! | the result of an interrupted run | the values that it has named |
-//! | the beginning of a log, unless the own file has later entries | the end of that log |
+//! | a short log from its first entry, unless the own file has later entries | the end of that log |
 //! | the own file with its damaged values | these values |
 //! | its readable rows, or a file that the log does not continue, in a new cluster | history, and the writes that only the log has |
 //!
@@ -201,7 +201,7 @@ impl Planner<'_> {
             || is_damaged && self.try_other_values()?
             || self.try_archive(reached)?
             || own.is_none() && !is_damaged && self.try_waiting()?
-            || self.log.fault.is_some() && self.try_beginning_of_log(reached, is_damaged)?
+            || self.try_short_log(reached, is_damaged)?
         {
             if is_foreign {
                 self.plan
@@ -270,9 +270,13 @@ impl Planner<'_> {
         Ok(true)
     }
 
-    /// Tries the replay of a log that has lost entries.
-    fn try_beginning_of_log(&mut self, mut reached: u64, is_damaged: bool) -> Result<bool, Failure> {
-        if is_damaged && reached == 0 && self.log.has_entries_after(Applied::default()) {
+    /// Tries the replay of a log that lacks its last writes. A damaged log may lack nearly all, and with them its members.
+    fn try_short_log(&mut self, mut reached: u64, is_damaged: bool) -> Result<bool, Failure> {
+        if !matches!(self.log.fault, Some(Fault::Short(_))) || !self.log.has_entries_after(Applied::default())
+        {
+            return Ok(false);
+        }
+        if is_damaged && reached == 0 {
             // A file without its last pages shows its last entry only after a salvage.
             self.clear_draft()?;
             let readable = write_readable(self.context, &self.layout.db, &self.draft.db);
@@ -429,7 +433,8 @@ impl Planner<'_> {
     fn salvage(&mut self, file: &Path) -> Result<bool, Failure> {
         self.clear_draft()?;
         let is_whole = write_readable(self.context, file, &self.draft.db).map_err(|cause| {
-            error(format_args!("nothing can be salvaged ({cause}). Add --from, or restore a snapshot"))
+            error(format_args!("nothing can be salvaged ({cause}). If the other members have a quorum, add --set-aside all. Otherwise add --from, \
+                 or restore a snapshot"))
         })?;
         if !is_whole {
             self.plan

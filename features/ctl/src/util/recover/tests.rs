@@ -196,9 +196,9 @@ fn a_whole_log_replaces_a_damaged_database() {
 }
 
 #[test]
-fn the_beginning_of_a_damaged_log_is_the_last_source() {
+fn a_short_log_is_the_last_source_and_a_damaged_one_is_none() {
     let (disk, db) = (member(false), layout().db);
-    flip(&disk, SEGMENT, "entry-008");
+    lose_writes(&disk, 8);
     let (plan, bytes) = (|| recover(&disk, &Recover { yes: false, ..request() }), disk.read(&db).unwrap());
     let last_page = bytes.iter().rposition(|byte| *byte != 0).unwrap() / 4096 * 4096;
     small_file::write(&disk, &db, &bytes[..last_page]).unwrap();
@@ -211,6 +211,9 @@ fn the_beginning_of_a_damaged_log_is_the_last_source() {
         replay.contains("last certain entry is 7") && replay.contains("may have added members"),
         "{replay}"
     );
+
+    flip(&disk, SEGMENT, "entry-006");
+    assert!(plan().unwrap_err().to_string().contains("restore a snapshot"));
 }
 
 #[test]
