@@ -209,10 +209,10 @@ impl Task for Quota {
 
     fn resume(&mut self, cx: &mut Context<'_>, outcome: Outcome) -> Next {
         match (self.running.take(), &outcome) {
-            (Some(Step::Compact(revision)), _) => {
-                if has_compacted(revision, &outcome, "compacted old revisions to free space") {
-                    self.machine.handle_compacted(revision);
-                }
+            (Some(Step::Compact(revision)), _)
+                if has_compacted(revision, &outcome, "compacted old revisions to free space") =>
+            {
+                self.machine.handle_compacted(revision);
             }
             (Some(Step::Disarm(id)), Outcome::Done) => {
                 let (size, quota) = (cx.local.database.size, cx.config.freed_quota);
@@ -221,7 +221,7 @@ impl Task for Quota {
             (Some(Step::Disarm(_)), Outcome::Failed(error)) => {
                 tracing::warn!(error, "failed to disarm the alarm NOSPACE")
             }
-            (_, Outcome::Failed(error)) => tracing::warn!(error, "failed to defragment"),
+            (Some(Step::Defragment), Outcome::Failed(error)) => tracing::warn!(error, "failed to defragment"),
             _ => {}
         }
         self.next(cx)
