@@ -41,7 +41,9 @@ func (i *inspection) cuts() []record.Fault {
 func (i *inspection) mayLackPeer(member string) bool {
 	absent := i.Ours.During(i.period, day.Isolate, day.Pause) + i.Ours.During(i.period, restarts...)
 	hasEnded := func(e record.Exit) bool { return moment(e.Time).Overlaps(i.period) }
-	return isIn(member, i.Ours.During(i.period, day.Cut)) || absent != "" || slices.ContainsFunc(i.Ours.Exits, hasEnded)
+	restartsForRepair := func(other string) bool { return other != member && i.mayRepair(other, i.period) }
+	return isIn(member, i.Ours.During(i.period, day.Cut)) || absent != "" || slices.ContainsFunc(i.Ours.Exits, hasEnded) ||
+		slices.ContainsFunc(day.Each(i.Day.Members()), restartsForRepair)
 }
 
 // knowsOthersServe returns whether a voter reaches a sound majority that serves. Without a leader, one member of it is enough.
