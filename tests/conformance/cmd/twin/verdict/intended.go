@@ -180,8 +180,9 @@ func (t Twins) hitsSuccessor(f record.Fault) bool {
 func (t Twins) dependsOnLateStop(at record.Span) bool {
 	members := day.Each(t.Day.Members())
 	stillRuns := func(member string) bool {
-		return isIn(member, t.Ours.During(at, day.Stop)) && slices.ContainsFunc(t.Etcd.Faults, func(f record.Fault) bool {
-			return f.Kind == day.Stop && f.At == member && f.From > at.To
+		return isIn(member, t.Ours.During(at, day.Stop, day.Replace)) && slices.ContainsFunc(t.Etcd.Faults, func(f record.Fault) bool {
+			// A stop is recorded from its end on, and a replacement from the beginning of its stop.
+			return f.At == member && (f.Kind == day.Stop && f.From > at.To || f.Kind == day.Replace && f.From+etcdStop > at.To)
 		})
 	}
 	isDisturbed := func(member string) bool {

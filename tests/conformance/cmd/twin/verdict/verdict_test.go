@@ -401,6 +401,8 @@ func TestALateStopOfEtcdExcusesOnlyTheLossOfAMajority(t *testing.T) {
 		{"stop@c:3s-16s stop@a:6s-15s", 7, 5, false},
 		{"stop@c:3s-16s stop@a:6s-15s", 7, 20, false},
 		{"stop@c:3s-16s", 7, 8, false},
+		{"replace@a:7s pause@c:8s-13s", 0, 11, true},
+		{"replace@a:7s", 0, 11, false},
 		{"members=5 stop@c:3s-16s stop@a:6s-15s", 7, 11, false},
 	} {
 		both := twins(t, c.items)

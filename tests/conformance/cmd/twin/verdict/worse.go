@@ -19,6 +19,8 @@ const (
 	grace = 500 * time.Millisecond
 	// nearby is the distance within which calls are comparable. The twins' elections and restarts differ by that much.
 	nearby = 3 * time.Second
+	// etcdStop is the time for which etcd waits for open streams after SIGTERM.
+	etcdStop = 7 * time.Second
 	// stuck is the factor between the times of the twins from which a timeout counts even if no times are compared.
 	stuck = 10
 	// hops is the number of processes on the way of a call. On a busy machine, each may wait as long as the judge.
@@ -102,7 +104,7 @@ func (t Twins) untilStop(call record.Call) record.Span {
 // Its last members then have no call that shows their restart.
 func (t Twins) pendingRestart(call record.Call) time.Duration {
 	if isIn(call.At, t.Ours.During(call.Span, day.RollingRestart)) && t.Etcd.During(moment(day.Length), day.RollingRestart) != "" {
-		return 7 * time.Second
+		return etcdStop
 	}
 	return 0
 }
