@@ -155,12 +155,8 @@ impl Booted {
         commit: u64,
         max_learners: usize,
     ) -> Result<(), Fatal> {
-        let unapplied = self.applier.applied().index + 1..=commit;
-        let mut changes = self
-            .start
-            .entries
-            .iter()
-            .filter(|it| it.kind == ENTRY_CONF_CHANGE && unapplied.contains(&it.index));
+        let (unapplied, entries) = (self.applier.applied().index + 1..=commit, self.start.entries.iter());
+        let mut changes = entries.filter(|it| it.kind == ENTRY_CONF_CHANGE && unapplied.contains(&it.index));
         changes.try_for_each(|it| {
             cluster.replay(&it.data, max_learners).map_err(|what| Fatal::Entry { index: it.index, what })
         })
@@ -338,8 +334,9 @@ impl Boot<'_> {
         if applied > 0 && applier.cluster().members().next().is_none() {
             return Err(BootError::NoMembers { applied });
         }
-        let has_later_term = entries.iter().any(|it| it.index == applied && it.term < recovered.applied.term);
-        if has_later_term || is_foreign((applier.cluster(), applied), identity.member_id, &mark, &entries)? {
+        if entries.iter().any(|it| it.index == applied && it.term < recovered.applied.term)
+            || is_foreign((applier.cluster(), applied), identity.member_id, &mark, &entries, max_learners)?
+        {
             return Err(foreign());
         }
         if recovery.last_index == 0
@@ -426,8 +423,7 @@ impl Boot<'_> {
     }
 }
 
-/// Whether a database with these members and this last entry lacks the member `own`, although its log has added it by then.
-/// `entries` follow the record `mark`.
+/// Whether a database with these members and this last entry lacks the member `own`, although `mark` or `entries` have added it.
 ///
 /// # Errors
 /// An entry cannot be read.
@@ -436,6 +432,7 @@ pub fn is_foreign(
     own: u64,
     mark: &SnapshotMark,
     entries: &[Entry],
+    max_learners: usize,
 ) -> Result<bool, BootError> {
     if applied == 0 || cluster.member(own).is_some() || cluster.is_removed(own) {
         return Ok(false);
@@ -443,7 +440,7 @@ pub fn is_foreign(
     // A new member first applies the entries before its own addition, and may write a snapshot record there.
     let at_mark = mark.conf_state.clone().and_then(|bytes| ConfState::decode(bytes).ok()).unwrap_or_default();
     let mut members = Cluster::default();
-    older::follow(&mut members, entries, applied, usize::MAX)?;
+    older::follow(&mut members, entries, applied, max_learners)?;
     Ok(at_mark.contains(own) || members.member(own).is_some())
 }
 

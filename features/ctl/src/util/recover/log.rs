@@ -144,8 +144,10 @@ impl Log {
         let stored = (&database.cluster, database.applied().index);
         let covered = self.marks.iter().rfind(|mark| mark.index <= stored.1);
         let mark = covered.or(self.marks.first()).cloned().unwrap_or_default();
+        // The files lack the limit of learners. With its default, a refused addition does not count.
+        let check =
+            |own: Identity| is_foreign(stored, own.member_id, &mark, self.entries_after(mark.index), 1);
         // The start reports an unreadable entry.
-        let check = |own: Identity| is_foreign(stored, own.member_id, &mark, self.entries_after(mark.index));
         self.identity.is_some_and(|own| matches!(check(own), Ok(true)))
     }
 
