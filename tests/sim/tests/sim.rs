@@ -110,6 +110,7 @@ fn damage_without_a_donor_breaks_no_invariant() {
         (940_000_192, "a peer is killed just after it has answered the probe"),
         (940_001_930, "two members like etcd differ from one with checksums"),
         (1_798_942_788_965_000_457, "a member stalls before it has applied the additions of its peers"),
+        (20_270_106_117, "a donor in a dispute and its copy would outvote the member with checksums"),
         (950_004_658, "the answer of a peer arrives after the loss of its connection"),
         (
             1_000_043_271,

@@ -186,9 +186,8 @@ impl Supervisor {
 
     /// Checks that the database may go to a damaged member. `is_verified` says whether it has checksums.
     ///
-    /// One without them waits for its comparison, unless that has ended in a dispute. The dispute cannot end without the
-    /// recipient, which compares its copy like a new member. Nor can a comparison with peers that are all damaged. A recipient
-    /// tries the other donors after each refusal, so one that keeps asking gets the database.
+    /// One without them is the last resort, because it and its copy could outvote a right member. A recipient tries the other
+    /// donors after each refusal, so one that keeps asking gets the database.
     ///
     /// # Errors
     /// The reason for the recipient's log.
@@ -196,9 +195,9 @@ impl Supervisor {
         const REFUSALS_MAX: u32 = 10;
         if self.state.findings.has_damaged_database() {
             Err("the database of this member is damaged too")
-        } else if !is_verified && !self.state.is_disputed && self.state.refused_donations < REFUSALS_MAX {
+        } else if !is_verified && self.state.refused_donations < REFUSALS_MAX {
             self.state.refused_donations += 1;
-            Err("this member has not compared its database with the others yet")
+            Err("the others have not confirmed the database of this member")
         } else {
             self.state.refused_donations = 0;
             Ok(())

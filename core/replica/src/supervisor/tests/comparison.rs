@@ -172,13 +172,13 @@ fn damage_does_not_hide_a_dispute() {
 }
 
 #[test]
-fn a_database_without_checksums_is_donated_only_during_a_dispute_or_as_the_last_resort() {
+fn a_database_without_checksums_is_donated_only_as_the_last_resort() {
     let mut driver = Driver::published(3, false, Memory::default());
     assert_eq!([true, false].map(|it| driver.supervisor.may_donate(it).is_ok()), [true, false]);
     assert_eq!((1..=20).filter(|_| driver.supervisor.may_donate(false).is_ok()).collect::<Vec<_>>(), [10]);
     driver.supervisor.may_donate(true).unwrap();
     driver.compare(&[8]);
-    assert_eq!(driver.supervisor.may_donate(false), Ok(()));
+    assert_eq!((0..=20).filter(|_| driver.supervisor.may_donate(false).is_ok()).collect::<Vec<_>>(), [10]);
     driver.supervisor.handle_damage(Finding::new(Damage::Rows, "page 7"));
     assert!(driver.supervisor.may_donate(true).is_err());
 }
