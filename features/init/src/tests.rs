@@ -417,7 +417,7 @@ fn a_new_machine_with_another_archive_does_not_start() {
     fs::create_dir(&archive).unwrap();
     init(&site.0, &format!("backup {}", archive.display())).unwrap();
     site.deploy(&[]).unwrap();
-    // The first machine is replaced, and does not see what the others write.
+    // The first machine is replaced, and has an archive of its own.
     site.renew(1);
     append(&site.machine(1).join("mounted"), "");
     append(&site.machine(1).join("alone"), "");

@@ -9,7 +9,7 @@
 //! | the own file with its damaged values | these values |
 //! | its readable rows, or a file that the log does not continue, in a new cluster | history, and the writes that only the log has |
 //!
-//! The database of another log is no source. A log loses its records from the first damage on, unless the database has the damaged ones.
+//! The plan never uses the database of another log. A log loses its records from the first damage on, unless the database has the damaged ones.
 
 use std::fmt;
 use std::hash::{BuildHasher as _, RandomState};
@@ -402,7 +402,7 @@ impl Planner<'_> {
         self.log.with_changes(database.cluster.clone(), database.applied().index)
     }
 
-    /// The same for the member's present file, whose list counts only if it is sound and belongs to the log.
+    /// The same for the member's present file. Its list counts only if the file is sound and belongs to the log.
     fn own_members(&self, checked: &Checked) -> Cluster {
         match checked {
             Checked::Sound(own) if !self.log.is_foreign(own) => self.members(own),

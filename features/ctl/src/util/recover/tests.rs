@@ -260,7 +260,7 @@ fn another_file_never_replaces_the_database() {
     assert!(refusal.to_string().contains("restore a snapshot"), "{refusal}");
 }
 
-/// A member in whose database a restore has written another cluster.
+/// A member with a database that a restore has given to another cluster.
 fn with_foreign_database(is_restored: bool) -> SimDisk {
     let (disk, layout) = (member(is_restored), layout());
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
