@@ -59,6 +59,8 @@ enum Step {
 struct Evidence {
     keys: KvHash,
     has_keys: bool,
+    /// Only the connected peers were asked. Their answers can allow the start, but decide nothing else.
+    is_preliminary: bool,
     peers: Vec<PeerState>,
 }
 
@@ -90,12 +92,8 @@ impl Task for Comparison {
         let (step, next) = match (std::mem::take(&mut self.step), outcome) {
             (_, Outcome::Failed(_)) => return self.retry(),
             (Step::FirstBarrier, Outcome::Done) => (Step::Hashing { since: cx.now }, Next::Run(Job::Hash)),
-            (Step::Hashing { since }, Outcome::Hash { hash: keys, has_keys }) => {
-                // A peer needs about as long as this member.
-                let limit = self.patience(cx) + 4 * (cx.now - since);
-                let revision = if is_compacted(keys) { 0 } else { keys.revision };
-                let evidence = Evidence { keys, has_keys, peers: Vec::new() };
-                (Step::Asking(evidence), Next::Run(Job::AskStates { revision, limit }))
+            (Step::Hashing { since }, Outcome::Hash { hash, has_keys }) => {
+                self.ask(cx, since, hash, has_keys)
             }
             (Step::Asking(evidence), Outcome::States(peers)) => {
                 (Step::SecondBarrier(Evidence { peers, ..evidence }), cx.barrier())
@@ -157,17 +155,22 @@ impl Comparison {
         is_new
     }
 
-    /// Time for a peer's answer, without its hashing. Clients wait for a start, so a peer without a connection gets less then.
-    fn patience(&self, cx: &Context<'_>) -> Duration {
-        let mut others = cx.state.peers.others(&cx.local.cluster);
-        if self.allows_start || others.all(|peer| cx.local.connected.contains(&peer.id)) {
-            return cx.config.request_timeout;
-        }
-        cx.config.request_timeout.min(2 * round_limit(cx.config.election_timeout))
+    /// Asks the peers. Clients wait for a start, so it omits those without a connection once, and then gives them little time.
+    fn ask(&self, cx: &Context<'_>, since: Duration, keys: KvHash, has_keys: bool) -> (Step, Next) {
+        let mut absent: Vec<u64> = cx.state.peers.others(&cx.local.cluster).map(|peer| peer.id).collect();
+        absent.retain(|id| !self.allows_start && !cx.local.connected.contains(id));
+        let brief = (!absent.is_empty()).then(|| 2 * round_limit(cx.config.election_timeout));
+        // A peer hashes about as long as this member.
+        let limit = cx.config.request_timeout.min(brief.unwrap_or(Duration::MAX)) + 4 * (cx.now - since);
+        let omitted = if self.failures == 0 && !self.was_outvoted { absent } else { Vec::new() };
+        let evidence = Evidence { keys, has_keys, is_preliminary: !omitted.is_empty(), peers: Vec::new() };
+        // For the revision of a compaction, a peer sends its hash from before it. Only the current one may be comparable.
+        let revision = if keys.revision == keys.compact_revision { 0 } else { keys.revision };
+        (Step::Asking(evidence), Next::Run(Job::AskStates { revision, limit, omitted }))
     }
 
     fn conclude(&mut self, cx: &mut Context<'_>, evidence: &Evidence, digests: &[Digest]) -> Next {
-        let Evidence { keys, has_keys, ref peers } = *evidence;
+        let Evidence { keys, has_keys, is_preliminary, ref peers } = *evidence;
         let (cluster, database) = (&cx.local.cluster, &cx.local.database);
         if database.generation != self.subject.0 {
             return self.begin(cx);
@@ -184,6 +187,10 @@ impl Comparison {
             judge(cluster, &own, &witnesses.copied().collect::<Vec<_>>()) != Verdict::Confirmed
         };
         match verdict {
+            _ if is_preliminary => {
+                (self.allows_start, self.failures) = (verdict == Verdict::Confirmed, 1);
+                Next::Sleep(PAUSE_AT_START)
+            }
             Verdict::Confirmed if is_partial && cx.state.is_disputed && !self.was_outvoted => self.retry(),
             Verdict::Confirmed
                 if self.was_outvoted && (is_partial || is_contradicted(&own, peers)) && needs_copies() =>
@@ -276,10 +283,4 @@ fn has_all_answers(cx: &Context<'_>, own: &OwnState<'_>, states: &[PeerState]) -
         states.iter().any(|state| state.member_id == peer.id && own.is_comparable(state))
             || peer.is_learner && peer.name.is_empty()
     })
-}
-
-/// Whether no write has followed the last compaction. For that revision, a peer answers with the hash from before the
-/// compaction, which is not comparable. Its hash of the current revision is, unless a write has followed.
-fn is_compacted(hash: KvHash) -> bool {
-    hash.revision == hash.compact_revision
 }

@@ -188,6 +188,8 @@ pub enum Job {
         revision: i64,
         /// Time limit of each request.
         limit: Duration,
+        /// Members that are not asked.
+        omitted: Vec<u64>,
     },
     /// Look up the own digests at these indexes: [`Outcome::Digests`].
     Digests(Vec<u64>),

@@ -220,8 +220,9 @@ impl World {
             Job::Scrub => self.scrub(slot, node)?,
             Job::Hash => Outcome::of_hashing(&store),
             Job::AskHashes { .. } => unreachable!("no run lasts until the first check of a leader"),
-            Job::AskStates { revision, .. } => {
-                let (states, takes) = (self.states(slot, node, revision), self.delay() + self.delay());
+            Job::AskStates { revision, omitted, .. } => {
+                let (mut states, takes) = (self.states(slot, node, revision), self.delay() + self.delay());
+                states.retain(|state| !omitted.contains(&state.member_id));
                 self.plan(slot, node, self.now + takes, Work::Ended(duty, Outcome::States(states)));
                 return Ok(None);
             }

@@ -66,8 +66,9 @@ pub(super) async fn run(
                 ask_hashes(&asker.within(limit), others, shared.identity.cluster_id, revision).await,
             )
         }
-        Job::AskStates { revision, limit } => {
-            let others = others(&shared.view.read().cluster, shared.identity.member_id);
+        Job::AskStates { revision, limit, omitted } => {
+            let mut others = others(&shared.view.read().cluster, shared.identity.member_id);
+            others.retain(|(id, _)| !omitted.contains(id));
             Outcome::States(
                 ask_states(&asker.within(limit), others, shared.identity.cluster_id, revision).await,
             )

@@ -37,15 +37,36 @@ fn a_database_without_checksums_is_compared_before_the_member_serves() {
 
 #[test]
 fn a_start_waits_only_briefly_for_the_state_of_a_peer_without_a_connection() {
-    for (connected, limit) in [(vec![2, 3], 7 * SECOND), (vec![2], 2 * SECOND)] {
-        let mut driver = Driver::published(3, false, Memory::default());
+    let outvoted = Memory { was_outvoted: true, ..Memory::default() };
+    for (memory, connected, limit, omitted) in [
+        (Memory::default(), vec![2, 3], 7 * SECOND, vec![]),
+        (Memory::default(), vec![2], 2 * SECOND, vec![3]),
+        (outvoted, vec![2], 2 * SECOND, vec![]),
+    ] {
+        let mut driver = Driver::published(3, false, memory);
         driver.local.connected = connected;
-        driver.finish(Outcome::Done);
-        driver.finish(Outcome::Hash {
-            hash: KvHash { hash: 7, compact_revision: 3, revision: 9 },
-            has_keys: true,
-        });
-        assert_eq!(driver.finish(Outcome::States(Vec::new())), Job::AskStates { revision: 9, limit });
+        assert_eq!(question(&mut driver), Job::AskStates { revision: 9, limit, omitted });
+    }
+}
+
+/// Runs a comparison up to its question to the peers, and returns that.
+fn question(driver: &mut Driver) -> Job {
+    driver.finish(Outcome::Done);
+    driver
+        .finish(Outcome::Hash { hash: KvHash { hash: 7, compact_revision: 3, revision: 9 }, has_keys: true });
+    driver.finish(Outcome::States(Vec::new()))
+}
+
+#[test]
+fn the_connected_peers_allow_a_start_but_neither_confirm_nor_dispute_the_database() {
+    for (hash, phase, limit) in [(7, Phase::Serving, 7 * SECOND), (8, Phase::Starting, 2 * SECOND)] {
+        let mut driver = Driver::published(3, false, Memory::default());
+        driver.local.connected = vec![2];
+        driver.compare(&[hash]);
+        assert_eq!(driver.condition(), Condition { phase, ..Condition::default() });
+        assert_eq!(driver.take(), []);
+        driver.wait(SECOND / 10);
+        assert_eq!(question(&mut driver), Job::AskStates { revision: 9, limit, omitted: vec![] });
     }
 }
 
