@@ -68,6 +68,11 @@ func startLoad(c *members.Cluster) (*load, error) {
 		var last int64
 		// The client resumes the watch by itself after a failure of the member.
 		for response := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(1)) {
+			if err := response.Err(); err != nil && ctx.Err() == nil {
+				l.mu.Lock()
+				l.gap = fmt.Errorf("the watch has ended after revision %d: %w", last, err)
+				l.mu.Unlock()
+			}
 			for _, event := range response.Events {
 				l.mu.Lock()
 				if event.Kv.ModRevision <= last {
