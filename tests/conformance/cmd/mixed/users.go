@@ -87,7 +87,22 @@ func usersAgree(c *members.Cluster) error {
 			}
 		}
 	}
-	return as(all[0], "root", func(ctx context.Context, cl *clientv3.Client) error { return second(cl.AuthDisable(ctx)) })
+	return disableAuth(all)
+}
+
+// disableAuth turns authentication off, and waits until each member has applied that. Until then, a member refuses a new watch.
+func disableAuth(all []*members.Member) error {
+	disable := func(ctx context.Context, cl *clientv3.Client) error { return second(cl.AuthDisable(ctx)) }
+	if err := as(all[0], "root", disable); err != nil {
+		return err
+	}
+	read := func(ctx context.Context, cl *clientv3.Client) error { return second(cl.Get(ctx, "x")) }
+	for _, m := range all {
+		if err := members.Retry(harness.Patience, func() error { return m.Calmly(read) }); err != nil {
+			return fmt.Errorf("a read without a user at %s: %w", m, err)
+		}
+	}
+	return nil
 }
 
 // tokenIsValid logs in at one member, and reads with that token at another one.
