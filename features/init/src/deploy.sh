@@ -59,12 +59,13 @@ done
 if [ -t 0 ]; then terminal=-t; else terminal=-T; fi
 
 # send HOST COMMAND ARGUMENT...: copies the files that tar selects with these arguments, and runs one of them as root.
+# Like ssh, it ends with 255 if the machine does not answer.
 send() {
     machine=$login$1 command=$2
     shift 2
     copy=$(tar -cf - "$@" | ssh -o ConnectTimeout=10 "$machine" 'copy=$(mktemp -d) && tar -xof - -C $copy && echo $copy' | tail -n 1)
-    [ -n "$copy" ] &&
-        ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/$command"
+    [ -n "$copy" ] || return 255
+    ssh -q $terminal "$machine" "trap 'rm -r $copy' EXIT; \$([ \$(id -u) = 0 ] || echo sudo) sh $copy/$command"
 }
 
 # A removal needs the new list on a majority, which may include members that leave.
@@ -73,18 +74,20 @@ for member in $leaving; do
         echo "deploy: $member has not got the new list. It leaves if a majority has it; see: stanchion ctl status" >&2
 done
 
-# settings_at HOST: prints the settings of the service, or nothing if no member is installed there.
+# settings_at HOST: prints the settings of the service, or nothing if no member is installed there. Fails if it cannot read them.
 settings_at() {
-    ssh -n -o ConnectTimeout=10 "$login$1" '[ -e /etc/stanchion/peer-key.pem ] || exit 0
+    ssh -n -o ConnectTimeout=10 "$login$1" '[ -e /etc/stanchion ] || exit 0
+        [ -x /etc/stanchion ] || exit 1
+        [ -e /etc/stanchion/peer-key.pem ] || exit 0
         grep -hs "^ *Environment=" /etc/systemd/system/etcd.service.d/*.conf /etc/systemd/system/stanchion.service.d/*.conf |
             cut -d = -f 2- | xargs -n 1
         cat /etc/stanchion/stanchion.conf'
 }
 is_member() { printf '%s\n' "$1" | grep -q '^[[:space:]]*ETCD_LISTEN_PEER_URLS[[:space:]]*='; }
-# Filters settings. It keeps the last value of each one that does not belong to a single member.
+# Filters settings. It keeps the last value of each one that does not belong to a single member, without quotes.
 shared() {
-    awk '{ gsub(/^[ \t]+|[ \t\r]+$/, ""); name = $0; sub(/ *=.*/, "", name) }
-        /^(ETCD_[A-Z0-9_]+|DAEMON_ARGS) *=/ && name !~ /_(NAME|URLS|DIR|STATE|PRIORITY|INSTANCE_ID|FORCE_NEW_CLUSTER)$/ { last[name] = $0 }
+    awk '{ gsub(/^[ \t]+|["\047]|[ \t\r]+$/, ""); sub(/ *= */, "="); name = $0; sub(/=.*/, "", name) }
+        /^(ETCD_[A-Z0-9_]+|DAEMON_ARGS)=/ && name !~ /_(NAME|URLS|DIR|STATE|PRIORITY|INSTANCE_ID|FORCE_NEW_CLUSTER)$/ { last[name] = $0 }
         END { for (name in last) if (last[name] !~ /=$/) print last[name] }' | sort
 }
 # lacking LINES OTHERS: prints those lines that are not among the others.
@@ -109,7 +112,8 @@ fits() {
         [ "$own" != "$theirs" ] || return 0
     done
     if [ -z "$model" ]; then
-        [ -z "$silent" ] || echo "deploy: the settings of the other members are unknown, and so is their archive." \
+        case $mark in --mark=*) archive=", and so is their archive" ;; *) archive= ;; esac
+        [ -z "$silent" ] || echo "deploy: the settings of the other members are unknown$archive." \
             "$1 begins with $PWD/$1/stanchion.conf." >&2
         return 0
     fi
@@ -128,9 +132,11 @@ MESSAGE
 failed= lost= mark=--mark=$(date +%s)-$$
 for name in $(echo "$members" | cut -d ' ' -f 1); do
     host=$(host_of "$name")
-    found=$(settings_at "$host") || { lost="$lost $host" && continue; }
-    is_member "$found" || continue
-    send "$host" "install --compare $mark" -C "$1" install && mark=--find=${mark#*=} || [ $? = 3 ] || failed="$failed $name"
+    send "$host" "install --compare $mark" -C "$1" install && mark=--find=${mark#*=} || case $? in
+        3) ;;
+        255) lost="$lost $host" ;;
+        *) failed="$failed $name" ;;
+    esac
 done
 [ -z "$failed" ] || mark=--find=${mark#*=}
 

@@ -8,7 +8,7 @@
 #   --await N    only waits for up to N seconds until the member has started
 #   --mark=TEXT  leaves this mark in the directory of a backup that the machine begins
 #   --find=TEXT  begins no backup in a directory without this mark
-#   --compare    only applies the following --mark or --find to the present backup. Ends with 3 if that has no directory
+#   --compare    only applies the following --mark or --find to the present backup. Ends with 3 if there is none in a directory
 #   --leave      updates only the list, on a machine whose member is removed
 set -eu
 cd "$(dirname "$0")"
@@ -88,6 +88,7 @@ compare_archive() {
 
 [ "$(id -u)" = 0 ] || refuse "run this script as root, for example with sudo"
 if [ "${1:-}" = --compare ]; then
+    [ -e $to/peer-key.pem ] && has_settings $to/stanchion.conf || exit 3
     name=$(cd $to && setting NAME) backup=$(cd $to && setting BACKUP_TO)
     [ "${backup#/}" != "$backup" ] || exit 3
     compare_archive

@@ -279,6 +279,7 @@ fn a_new_machine_begins_only_with_the_settings_of_a_member() {
     site.deploy(&[]).unwrap();
     for machine in 1..=3 {
         append(&site.settings(machine), QUOTA);
+        append(&site.settings(machine), &QUOTA.replace("=8GiB", ["=\"8GiB\"", " = '8GiB'"][usize::from(machine % 2)]));
         append(&site.settings(machine), &format!("ETCD_LISTEN_METRICS_URLS=http://10.0.0.{machine}:2381\n"));
     }
     // A renewal keeps the changed settings.
