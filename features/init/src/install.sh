@@ -67,13 +67,21 @@ check_period() {
     [ "$now" -ge "$2" ] || refuse "$1 of $name is not valid yet. Correct the clock of this machine, or that of yours and run: stanchion init renew"
     [ "$now" -le "$3" ] || refuse "$1 of $name has expired. Check the clocks of this machine and of yours, and run: stanchion init renew"
 }
-# A member that listens on one address needs that one. With a host name, it listens on all.
+host_in() { setting "$1" | sed -E 's|,.*||; s|^https?://||; s|:[0-9]+$||' | tr -d '[]'; }
+# A member needs the address on which it listens. If it listens on all, it needs one of its host name.
 check_address() {
-    address=$(setting LISTEN_PEER_URLS | sed -E 's|,.*||; s|^https?://||; s|:[0-9]+$||' | tr -d '[]')
-    case $address in 0.0.0.0 | :: | ::1 | 127.*) return ;; esac
+    needed=$(host_in LISTEN_PEER_URLS) advertised=$(host_in INITIAL_ADVERTISE_PEER_URLS) hint=
+    addresses=$needed
+    case $needed in 0.0.0.0 | ::)
+        # An advertised address may be that of a router.
+        case $advertised in *:*) return ;; *[!0-9.]*) ;; *) return ;; esac
+        needed="of $advertised" addresses=$(getent ahosts "$advertised" | cut -d ' ' -f 1)
+        hint=" If this is $advertised behind NAT, give that name an own address in /etc/hosts."
+    esac
+    ! echo "$addresses" | grep -qE '^(127\.|::1$)' || return 0
     own=$(hostname -I) || refuse "install the program hostname, which lists the addresses of this machine."
-    echo "$own" | tr ' ' '\n' | grep -qxF "$address" ||
-        refuse "$name needs the address $address, and this machine has:" $own". Use the folder of this machine."
+    printf '%s\n' $own | grep -qxF "$addresses" ||
+        refuse "$name needs the address $needed, and this machine has:" $own". Use the folder of this machine.$hint"
 }
 # in_archive COMMAND: runs a command with the file of the mark, and its text. A mount may hang.
 in_archive() { runuser -u etcd -- timeout 20 sh -c "$1" "$backup/.deploy" "${mark#*=}"; }

@@ -202,7 +202,7 @@ fn deploy_refuses_a_former_list() {
 
 /// Functions that stand for the programs that need root or a network. Each machine is a folder below `machines`, and one without a folder
 /// does not answer. `ssh` runs its command and the script `install` with the paths of that folder. A machine with the file
-/// `alone` has an archive of its own.
+/// `alone` has an archive of its own. The host `m-10-0-0-1` has the address 10.0.0.1.
 const MACHINES: &str = r#"
     root=
     id() { echo 0; }
@@ -212,6 +212,7 @@ const MACHINES: &str = r#"
     sleep() { :; }
     runuser() { shift 3 && { [ ! -e "$root/alone" ] || set -- "$1" "$2" "$3" "$4" "$5" "$root/.deploy" "$7"; } && "$@"; }
     hostname() { cat "$root/addresses" 2>/dev/null || echo "${root##*/} "; }
+    getent() { echo "${2#*-} STREAM $2" | tr - .; }
     date() { cat "$root/clock" 2>/dev/null || command date "$@"; }
     install() { shift 4 && cp "$@"; }
     systemctl() { [ "$1" != is-active ] || cat "$root/state"; }
@@ -279,7 +280,10 @@ fn a_new_machine_begins_only_with_the_settings_of_a_member() {
     site.deploy(&[]).unwrap();
     for machine in 1..=3 {
         append(&site.settings(machine), QUOTA);
-        append(&site.settings(machine), &QUOTA.replace("=8GiB", ["=\"8GiB\"", " = '8GiB'"][usize::from(machine % 2)]));
+        append(
+            &site.settings(machine),
+            &QUOTA.replace("=8GiB", ["=\"8GiB\"", " = '8GiB'"][usize::from(machine % 2)]),
+        );
         append(&site.settings(machine), &format!("ETCD_LISTEN_METRICS_URLS=http://10.0.0.{machine}:2381\n"));
     }
     // A renewal keeps the changed settings.
@@ -371,6 +375,25 @@ fn a_machine_refuses_the_folder_for_another_address() {
     assert!(files(&site.machine(1)) == before);
     fs::write(&addresses, "10.0.0.11 10.0.0.1 \n").unwrap();
     site.deploy(&["a"]).unwrap();
+}
+
+#[test]
+fn a_machine_refuses_the_folder_for_another_host_name() {
+    let site = Site(TempDir::new().unwrap());
+    init(&site.0, "a=m-10-0-0-1").unwrap();
+    let machine = site.0.path().join("machines/m-10-0-0-1");
+    append(&machine.join("etc/stanchion/stanchion.conf"), "");
+    append(&machine.join("state"), "active\n");
+    append(&machine.join("addresses"), "10.0.0.2 ");
+    let before = files(&machine);
+    let refusal = site.deploy(&[]).unwrap_err();
+    assert!(
+        refusal.contains("a needs the address of m-10-0-0-1, and this machine has: 10.0.0.2"),
+        "{refusal}"
+    );
+    assert!(files(&machine) == before);
+    append(&machine.join("addresses"), "10.0.0.1 ");
+    site.deploy(&[]).unwrap();
 }
 
 #[test]
