@@ -94,15 +94,15 @@ groups:
           summary: "{{ $labels.job }}: the backup has no restorable state of the last minute"
           action: "Run stanchion ctl doctor. Check the target of --backup-to: space, permissions and network. The leader's log has the error."
 
-      # Followers report that they do not find the leader's writes. If most of them do, the leader is the one that differs.
+      # Followers report that they do not find the leader's writes. If most members do, the leader differs. A tie names both sides.
       - alert: EtcdBackupDiffers
         expr: (stanchion_backup_elsewhere == 1 and on (job) avg by (job) (stanchion_backup_elsewhere) <= 0.5)
-          or (etcd_server_is_leader == 1 and on (job) avg by (job) (stanchion_backup_elsewhere) > 0.5)
+          or (etcd_server_is_leader == 1 and on (job) avg by (job) (stanchion_backup_elsewhere) >= 0.5)
         for: 1m
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not have the backup archive of the majority"
+          summary: "{{ $labels.instance }} shares its backup archive with no majority"
           action: "Compare its --backup-to, the mount, the keys and the credentials with those of the other members."
 
       - alert: EtcdDamage

@@ -88,10 +88,12 @@ impl Backup {
             |seen: &&&Seen| seen.metrics().and_then(|metrics| metrics.value(ELSEWHERE)) == Some(1.0);
         let mut elsewhere: Vec<String> = with.iter().filter(is_elsewhere).map(|seen| seen.name()).collect();
         elsewhere.retain(|_| leader.is_some() && trouble.is_none());
-        if let Some(leader) = leader.filter(|_| elsewhere.len() > with.len() / 2) {
-            elsewhere.clear();
-            let problem =
-                format!("the leader {} writes to another archive than the majority has", leader.name());
+        if let Some(leader) = leader.filter(|_| 2 * elsewhere.len() >= with.len().max(1)) {
+            // Without a majority, each side may be the wrong one.
+            let is_tie = 2 * elsewhere.len() == with.len();
+            elsewhere.retain(|_| is_tie);
+            let others = if is_tie { "half of the members have" } else { "the majority has" };
+            let problem = format!("the leader {} writes to another archive than {others}", leader.name());
             let remedy = "compare its --backup-to, mount, keys and credentials with theirs; until then, move the leadership";
             trouble = Some((problem, remedy));
         }
@@ -181,6 +183,8 @@ mod tests {
         assert!(said.contains("the leader m1 writes to another archive") && !said.contains("m2"), "{said}");
         let said = lines(&["997", elsewhere, "1"]).unwrap();
         assert!(said.contains("m2 does not find") && !said.contains("m1"), "{said}");
+        let said = lines(&["997", elsewhere]).unwrap();
+        assert!(said.contains("the leader m1 writes to another") && said.contains("m2 does not"), "{said}");
     }
 
     #[test]
