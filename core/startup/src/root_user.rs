@@ -63,12 +63,10 @@ impl RootPassword {
     async fn step(&self, member: &MemberHandle) -> Result<bool, RpcError> {
         member.read_barrier().await?;
         let auth = member.auth();
-        let matches = match auth.user(ROOT_USER) {
-            Some(root) => self.passwords.verify(self.password.clone(), root.password.clone()).await?,
-            None => false,
-        };
         if auth.is_enabled() {
-            if !matches {
+            if let Some(root) = auth.user(ROOT_USER)
+                && !self.passwords.verify(self.password.clone(), root.password.clone()).await?
+            {
                 tracing::warn!(
                     "root keeps its password, which differs from --root-password-file; \
                      change the file, or run `stanchion ctl user passwd root`"
@@ -76,7 +74,7 @@ impl RootPassword {
             }
             return Ok(true);
         }
-        let (call, kind, request) = self.next_change(&auth, matches).await?;
+        let (call, kind, request) = self.next_change(&auth).await?;
         // An anonymous change fails once another member has enabled access control.
         member.propose(Caller::Anonymous, kind, request.into()).await?;
         tracing::info!(call, "changed access control for --root-password-file");
@@ -88,31 +86,17 @@ impl RootPassword {
         Ok(false)
     }
 
-    async fn next_change(
-        &self,
-        auth: &AuthStore,
-        matches: bool,
-    ) -> Result<(&'static str, RequestKind, Vec<u8>), RpcError> {
+    /// An existing root keeps its password, which may be newer than the file.
+    async fn next_change(&self, auth: &AuthStore) -> Result<(&'static str, RequestKind, Vec<u8>), RpcError> {
         let name = ROOT_USER.to_owned();
-        let hash =
-            async || self.passwords.hash(self.password.clone()).await.map(|hash| STANDARD.encode(hash));
         Ok(match auth.user(ROOT_USER) {
             None => {
-                let add =
-                    pb::AuthUserAddRequest { name, hashed_password: hash().await?, ..Default::default() };
+                let hashed_password = STANDARD.encode(self.passwords.hash(self.password.clone()).await?);
+                let add = pb::AuthUserAddRequest { name, hashed_password, ..Default::default() };
                 ("/etcdserverpb.Auth/UserAdd", RequestKind::AuthUserAdd, add.encode_to_vec())
             }
-            // With its role, root is complete, and its password may be newer than the file.
             Some(root) if root.roles.iter().any(|role| role == ROOT_ROLE) => {
                 ("/etcdserverpb.Auth/AuthEnable", RequestKind::AuthEnable, Vec::new())
-            }
-            // A user without a password logs in with a certificate.
-            Some(root) if !matches && root.no_password != Some(true) => {
-                let hashed_password = hash().await?;
-                let change =
-                    pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
-                let kind = RequestKind::AuthUserChangePassword;
-                ("/etcdserverpb.Auth/UserChangePassword", kind, change.encode_to_vec())
             }
             Some(_) => {
                 let grant = pb::AuthUserGrantRoleRequest { user: name, role: ROOT_ROLE.to_owned() };

@@ -31,29 +31,24 @@ fn the_first_client_needs_the_password_and_a_new_file_does_not_change_it() {
 }
 
 #[test]
-fn a_root_from_before_access_control_gets_the_password() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = Server::start(dir.path(), &FLAGS[..1]);
-    assert_eq!(server.send("POST", "/v3/auth/user/add", r#"{"name":"root","password":"old"}"#).0, 200);
-    server.stop(Signal::TERM);
-
-    std::fs::write(dir.path().join("password"), "new\n").unwrap();
-    let server = Server::start(dir.path(), &FLAGS);
-    assert!(logs_in(&server, "new") && !logs_in(&server, "old"));
-}
-
-#[test]
 fn the_file_does_not_bring_a_retired_password_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let server = Server::start(dir.path(), &FLAGS[..1]);
-    assert_eq!(server.send("POST", "/v3/auth/user/add", r#"{"name":"root","password":"present"}"#).0, 200);
-    assert_eq!(server.send("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#).0, 200);
-    server.stop(Signal::TERM);
+    for has_role in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let server = Server::start(dir.path(), &FLAGS[..1]);
+        assert_eq!(
+            server.send("POST", "/v3/auth/user/add", r#"{"name":"root","password":"present"}"#).0,
+            200
+        );
+        if has_role {
+            assert_eq!(server.send("POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#).0, 200);
+        }
+        server.stop(Signal::TERM);
 
-    std::fs::write(dir.path().join("password"), "retired\n").unwrap();
-    let server = Server::start(dir.path(), &FLAGS);
-    assert!(server.said.contains("root keeps its password"), "{}", server.said);
-    assert!(logs_in(&server, "present") && !logs_in(&server, "retired"));
+        std::fs::write(dir.path().join("password"), "retired\n").unwrap();
+        let server = Server::start(dir.path(), &FLAGS);
+        assert!(server.said.contains("root keeps its password"), "{}", server.said);
+        assert!(logs_in(&server, "present") && !logs_in(&server, "retired"));
+    }
 }
 
 #[test]
