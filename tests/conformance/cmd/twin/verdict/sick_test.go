@@ -158,6 +158,25 @@ func TestAnEventIsNotLateBecauseItsWriteWasForwarded(t *testing.T) {
 	}
 }
 
+func TestAnEventIsNotComparedIfItsWriteFailsOnEtcd(t *testing.T) {
+	for _, c := range []struct {
+		etcdsWrite record.Call
+		isLate     bool
+	}{
+		{call("put", "b", 5, 10, record.TimedOut), false},
+		{call("put", "b", 5, 7, record.Succeeded), true},
+		{call("put", "b", 7, 12, record.TimedOut), true},
+		{call("put", "a", 5, 10, record.TimedOut), true},
+		{call("list", "b", 5, 10, record.TimedOut), true},
+	} {
+		ours := call("event", "b", 6.8, 20, record.Succeeded)
+		ours.WriteTime = 1800 * time.Millisecond
+		both := twins(t, "cut@ab:2s-16s pause@c:8s-16s")
+		both.Ours.Calls, both.Etcd.Calls = []record.Call{ours}, []record.Call{c.etcdsWrite, call("event", "b", 19, 20, record.Succeeded)}
+		require.Equal(t, c.isLate, both.broken(true) != nil, c)
+	}
+}
+
 func TestAClusterThatServesHasAStatusAndMetrics(t *testing.T) {
 	both := inspected(t, "members=3", "abc", record.Probes{Ready: true, Serving: true, Metrics: map[string]float64{record.HasLeader: 1}})
 	both.Ours.Inspections[0].Status = nil

@@ -35,7 +35,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 	}
 	for _, call := range t.Ours.Calls {
 		slowest, isServed := slowestOf(series[call.Series()], t.surroundings(call), call.WriteTime)
-		if !isServed || t.crashHasEndedCut(call) {
+		if !isServed || t.etcdFailsTheWrite(call) || t.crashHasEndedCut(call) {
 			continue
 		}
 		if call.Name == record.LearnLoss {
@@ -70,6 +70,16 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		findings = append(findings, f)
 	}
 	return findings
+}
+
+// etcdFailsTheWrite returns whether a call awaits the event of a write, while a write of that workload fails in etcd's twin.
+// That twin then has no event to compare with.
+func (t Twins) etcdFailsTheWrite(call record.Call) bool {
+	write := record.Span{From: call.From - call.WriteTime, To: call.From}
+	return call.WriteTime > 0 && slices.ContainsFunc(t.Etcd.Calls, func(c record.Call) bool {
+		isWrite := strings.HasPrefix(c.Client, call.Client) && c.At == call.At && (c.Name == "put" || c.Name == "update")
+		return isWrite && c.Outcome != record.Succeeded && c.Overlaps(write)
+	})
 }
 
 // crashHasEndedCut returns whether a call can reach a member of etcd at a cut link whose other end has crashed only in etcd's twin.
