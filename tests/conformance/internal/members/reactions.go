@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Reaction is a log line in which Stanchion calls itself sick, or hands over the leadership for its disk or its links.
+// Reaction is a log line in which Stanchion calls itself sick, or hands over the leadership for its disk, its links or its data.
 type Reaction struct {
 	// Time is that of the member's clock.
 	Time time.Time
@@ -19,8 +19,11 @@ type Reaction struct {
 	Transferee string
 }
 
+// DamagedLeader is the reason for the handover of a leader that needs a repair.
+const DamagedLeader = "the database of the leader is damaged"
+
 // handovers has these reasons for a handover, and whether they are about links.
-var handovers = map[string]bool{"its disk is much faster": false, "it is much nearer to a majority": true}
+var handovers = map[string]bool{"its disk is much faster": false, "it is much nearer to a majority": true, DamagedLeader: false}
 
 // Reactions returns those of all processes of the member.
 func (m *Member) Reactions() (all []Reaction, err error) {

@@ -21,6 +21,7 @@ import (
 	"stanchion.invalid/conformance/cmd/twin/day"
 	"stanchion.invalid/conformance/cmd/twin/record"
 	"stanchion.invalid/conformance/internal/harness"
+	"stanchion.invalid/conformance/internal/members"
 )
 
 // inspect records what `ctl status`, `ctl doctor`, the probes and the metrics say. Only the final inspection compares the data.
@@ -81,6 +82,10 @@ func (p *play) noteReactions() {
 		logged, err := m.Reactions()
 		must("the log of "+m.Name, err)
 		for _, line := range logged {
+			if line.Cause == members.DamagedLeader {
+				p.note(func(r *record.Record) { r.DamageHandovers = append(r.DamageHandovers, p.timeOf(line.Time)) })
+				continue
+			}
 			reaction := record.Reaction{Member: m.Name, Cause: line.Cause, Time: p.timeOf(line.Time), BlamesLinks: line.BlamesLinks}
 			for _, other := range p.machines {
 				hasLed, err := other.HasLedAs(line.Transferee)

@@ -18,7 +18,9 @@ type Record struct {
 	Inspections []Inspection
 	Treatments  []Treatment
 	Reactions   []Reaction
-	Breaches    []Breach
+	// DamageHandovers are the times at which a damaged leader has begun to hand over.
+	DamageHandovers []time.Duration
+	Breaches        []Breach
 	// FoundDamage are the members that have logged damage or its repair.
 	FoundDamage string
 	// FoundAt has the time of the first such line of each member.

@@ -144,7 +144,7 @@ var Intended = []Difference{
 		},
 	},
 	{
-		"Calls wait while a sick leader hands over, or if its successor fails.",
+		"Calls wait while a sick or damaged leader hands over, or if a sick one's successor fails.",
 		"etcd keeps that leader.",
 		func(t Twins, f Finding) bool {
 			if t.awaitsHandover(f.Call) {
@@ -157,13 +157,14 @@ var Intended = []Difference{
 	},
 }
 
-// awaitsHandover returns whether a call has succeeded, and has only waited for the handover of a sick leader.
+// awaitsHandover returns whether a call has succeeded, and has only waited for the handover of a sick or damaged leader.
 func (t Twins) awaitsHandover(c record.Call) bool {
 	// The successor catches up, gets the order, wins the votes and commits its first entry. The call needs two more rounds.
 	limit := 6*(t.Day.RoundTrip+t.Day.Sync) + grace
-	return c.Outcome == record.Succeeded && c.Length() <= limit && slices.ContainsFunc(t.Ours.Reactions, func(r record.Reaction) bool {
-		return r.Successor != "" && moment(r.Time).Widen(0, limit).Overlaps(c.Span)
-	})
+	isMet := func(begin time.Duration) bool { return moment(begin).Widen(0, limit).Overlaps(c.Span) }
+	isOfSick := func(r record.Reaction) bool { return r.Successor != "" && isMet(r.Time) }
+	return c.Outcome == record.Succeeded && c.Length() <= limit &&
+		(slices.ContainsFunc(t.Ours.Reactions, isOfSick) || slices.ContainsFunc(t.Ours.DamageHandovers, isMet))
 }
 
 // failover is the time in which all members serve again after a fault of the leader, with the calls that have waited.

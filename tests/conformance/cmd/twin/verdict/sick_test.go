@@ -143,6 +143,19 @@ func TestOnlyAHandoverAndTheFailoverOfItsSuccessorAreIntended(t *testing.T) {
 	}
 }
 
+func TestOnlyTheHandoverOfADamagedLeaderIsIntended(t *testing.T) {
+	for _, c := range []struct {
+		from, to   float64
+		isIntended bool
+	}{{12, 12.8, true}, {12, 14, false}, {15, 15.8, false}} {
+		both := twins(t, "rtt=200ms cut@ac:2s-18s spoil@a:10s")
+		both.Ours.DamageHandovers = []time.Duration{11800 * time.Millisecond}
+		both.Ours.Calls = []record.Call{call(record.Write, "a", c.from, c.to, record.Succeeded)}
+		both.Etcd.Calls = calls(record.Write, "a", record.Succeeded)
+		require.Equal(t, c.isIntended, both.broken(true) == nil, c)
+	}
+}
+
 func TestAnEventIsNotLateBecauseItsWriteWasForwarded(t *testing.T) {
 	const quick, slow = 10 * time.Millisecond, 600 * time.Millisecond
 	for _, c := range []struct {
