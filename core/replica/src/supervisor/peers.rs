@@ -168,9 +168,10 @@ impl Peers {
         cluster.members().filter(move |member| Some(member.id) != own)
     }
 
-    /// The peer URLs of the members of `cluster` without this one.
+    /// The URLs to probe: those of the other members of `cluster`, and those with a current report, whose members may be outdated.
     pub(super) fn urls(&self, cluster: &Cluster) -> BTreeSet<String> {
-        self.others(cluster).flat_map(|member| member.peer_urls.clone()).collect()
+        let current = self.answers.iter().filter(|(_, (_, it))| it.as_ref().is_some_and(|it| it.is_current));
+        self.others(cluster).flat_map(|it| &it.peer_urls).chain(current.map(|it| it.0)).cloned().collect()
     }
 
     /// Whether a probe of the member has ended, with or without an answer.

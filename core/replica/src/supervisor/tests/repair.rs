@@ -143,6 +143,20 @@ fn a_probe_from_before_the_finding_does_not_let_a_member_leave() {
 }
 
 #[test]
+fn the_last_report_of_a_removed_member_does_not_end_the_probes() {
+    let mut driver = Driver::serving(2);
+    driver.find(Damage::Rows);
+    // Member 2 has applied its own removal. Two others join afterwards.
+    driver.local.cluster = cluster(1, 0);
+    driver.answer(&[Peer::Follows]);
+    driver.local.cluster = cluster(3, 0);
+    driver.wait(SECOND);
+    driver.answer(&[Peer::Silent]);
+    driver.wait(SECOND);
+    assert_eq!(driver.probes, [url(2), url(3)].into());
+}
+
+#[test]
 fn a_damaged_leader_that_must_stay_passes_the_leadership_on() {
     let mut driver = Driver::serving(3);
     driver.local.leadership = Leadership { leader: 1, role: Role::Leader, term: 1, ..Leadership::default() };
