@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest"
+	"google.golang.org/grpc/health/grpc_health_v1"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/tests/v3/framework/e2e"
@@ -105,7 +106,19 @@ func discardProxyErrors(member e2e.EtcdProcess) {
 	}
 }
 
-// awaitRecovery waits until each member answers a linearizable read.
+// untilRecovery extends a fault until each member serves again. The suite checks gRPC health as soon as a fault ends. A member
+// that was cut off reports NOT_SERVING until it has heard from the leader, while etcd always reports SERVING.
+func untilRecovery(inner failpoint.Failpoint) fault {
+	return fault{inner.Name(), func(ctx context.Context, c target) ([]report.ClientReport, error) {
+		history, err := inner.Inject(ctx, c.t, c.logger, c.EtcdProcessCluster, c.began, c.ids)
+		if err != nil {
+			return history, err
+		}
+		return history, awaitRecovery(ctx, c.EtcdProcessCluster)
+	}}
+}
+
+// awaitRecovery waits until each member serves.
 func awaitRecovery(ctx context.Context, cluster *e2e.EtcdProcessCluster) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryLimit)
 	defer cancel()
@@ -114,7 +127,7 @@ func awaitRecovery(ctx context.Context, cluster *e2e.EtcdProcessCluster) error {
 		if err != nil {
 			return err
 		}
-		for _, err = reader.Get(ctx, "/"); err != nil && ctx.Err() == nil; _, err = reader.Get(ctx, "/") {
+		for err = checkServes(ctx, reader); err != nil && ctx.Err() == nil; err = checkServes(ctx, reader) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		_ = reader.Close()
@@ -123,6 +136,18 @@ func awaitRecovery(ctx context.Context, cluster *e2e.EtcdProcessCluster) error {
 		}
 	}
 	return nil
+}
+
+// checkServes checks that a member answers a linearizable read, and passes gRPC's health check.
+func checkServes(ctx context.Context, member *clientv3.Client) error {
+	if _, err := member.Get(ctx, "/"); err != nil {
+		return err
+	}
+	health, err := grpc_health_v1.NewHealthClient(member.ActiveConnection()).Check(ctx, &grpc_health_v1.HealthCheckRequest{})
+	if err == nil && health.Status != grpc_health_v1.HealthCheckResponse_SERVING {
+		return fmt.Errorf("gRPC health is %v", health.Status)
+	}
+	return err
 }
 
 // choose returns a random combination of the suite's traffic and cluster options.
@@ -154,10 +179,7 @@ func load(t *testing.T, cluster, entered *e2e.EtcdProcessCluster, s scenarios.Te
 	go func() {
 		defer close(injected)
 		time.Sleep(time.Second)
-		result, err := failpoint.Inject(t.Context(), t, logger, cluster, fault, began, ids)
-		if err == nil {
-			err = awaitRecovery(t.Context(), cluster)
-		}
+		result, err := failpoint.Inject(t.Context(), t, logger, cluster, untilRecovery(fault), began, ids)
 		if err != nil {
 			t.Error(err)
 			return
