@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"os"
@@ -12,6 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"go.etcd.io/etcd/tests/v3/framework/e2e"
+	"go.etcd.io/etcd/tests/v3/robustness/client"
+	"go.etcd.io/etcd/tests/v3/robustness/failpoint"
+	"go.etcd.io/etcd/tests/v3/robustness/scenarios"
+	"go.etcd.io/etcd/tests/v3/robustness/traffic"
 )
 
 // firstProxyPort is free, because each scenario has a network of its own.
@@ -21,6 +26,20 @@ const firstProxyPort = 23790
 type entrance func(*testing.T, *e2e.EtcdProcessCluster) *e2e.EtcdProcessCluster
 
 func directly(_ *testing.T, cluster *e2e.EtcdProcessCluster) *e2e.EtcdProcessCluster { return cluster }
+
+// runThroughProxies is `run` with clients that use gRPC proxies.
+func runThroughProxies(t *testing.T, size int, fault failpoint.Failpoint, changes ...func(*scenarios.TestScenario)) {
+	compaction := func(s *scenarios.TestScenario) { s.Traffic = kubernetesCompaction{s.Traffic} }
+	runThrough(t, proxies, size, fault, append(changes, compaction)...)
+}
+
+// kubernetesCompaction is traffic that compacts as Kubernetes does, at a revision from a transaction. The suite's other compaction
+// loop panics if the revision of `Status` decreases. Behind a proxy it can, because members that lag answer too.
+type kubernetesCompaction struct{ traffic.Traffic }
+
+func (kubernetesCompaction) RunCompactLoop(ctx context.Context, c *client.RecordingClient, param traffic.RunCompactLoopParam) {
+	traffic.Kubernetes.RunCompactLoop(ctx, c, param)
+}
 
 // proxied is a member whose clients use a proxy.
 type proxied struct {

@@ -46,16 +46,16 @@ func TestClusterOfSize3MinorityLastVersionStorm(t *testing.T) {
 }
 
 func TestProxyOfSize1KillInCompact(t *testing.T) {
-	runThrough(t, proxies, 1, killInCompact, func(s *scenarios.TestScenario) { s.Profile.Compaction = nil })
+	runThroughProxies(t, 1, killInCompact, func(s *scenarios.TestScenario) { s.Profile.Compaction = nil })
 }
 
-func TestProxyOfSize3KillAll(t *testing.T) { runThrough(t, proxies, 3, killAll) }
+func TestProxyOfSize3KillAll(t *testing.T) { runThroughProxies(t, 3, killAll) }
 
-func TestProxyOfSize3Storm(t *testing.T) { runThrough(t, proxies, 3, storm, shortElections) }
+func TestProxyOfSize3Storm(t *testing.T) { runThroughProxies(t, 3, storm, shortElections) }
 
 // Two members are etcd 3.6.
 func TestProxyOfSize3QuorumLastVersionStorm(t *testing.T) {
-	runThrough(t, proxies, 3, storm, shortElections, version(e2e.QuorumLastVersion))
+	runThroughProxies(t, 3, storm, shortElections, version(e2e.QuorumLastVersion))
 }
 
 // shortElections limits the number of requests without a response. Each of them can double the work of the linearizability
