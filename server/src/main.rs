@@ -8,13 +8,14 @@ use std::process::ExitCode;
 use stanchion_server::config::{self, Command, Invocation};
 use stanchion_server::lifecycle::Stop;
 use stanchion_server::{demo, gateway, grpc_proxy, manual, serve, standby};
-use stanchion_system::allocator::Releasing;
+use stanchion_system::allocator::{Releasing, fit_mimalloc_to};
 
 /// Requests are often allocated on one thread and freed on another, which is slow with the system's allocator.
 #[global_allocator]
 static ALLOCATOR: Releasing<mimalloc::MiMalloc> = Releasing(mimalloc::MiMalloc);
 
 fn main() -> ExitCode {
+    fit_mimalloc_to(stanchion_front::memory_limit());
     let mut args = std::env::args_os();
     let called_as = args.next().unwrap_or_default();
     let called_as = Path::new(&called_as).file_name().and_then(|name| name.to_str()).unwrap_or_default();

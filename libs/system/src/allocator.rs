@@ -1,4 +1,4 @@
-//! An allocator that returns large blocks to the system when they are freed.
+//! Early return of freed memory to the system.
 //!
 //! Allocators keep freed memory for a while, and do not always reuse it. A few blocks of 30 MB then exceed the limit of a small
 //! container, although only one is in use.
@@ -59,6 +59,22 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Releasing<A> {
     }
 }
 
+/// mimalloc's option for the time for which it keeps freed memory, in milliseconds. Its bindings lack the name.
+#[cfg(feature = "mimalloc")]
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+
+/// Makes mimalloc return freed memory at once if the process may use less than 256 MiB. `memory` is that limit in bytes.
+///
+/// Otherwise it keeps freed memory for 1 s, which costs a busy process about 30 MiB. Even 10 ms cost half of that.
+/// `MIMALLOC_PURGE_DELAY` overrides both. Call this before other threads start.
+#[cfg(feature = "mimalloc")]
+pub fn fit_mimalloc_to(memory: u64) {
+    if memory < 256 << 20 {
+        // SAFETY: the call stores one word, and mimalloc works with any delay.
+        unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 0) };
+    }
+}
+
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use std::alloc::System;
@@ -91,6 +107,18 @@ mod tests {
                 assert_eq!([0, size / 2, size - 1].map(|at| *new.add(at)), [7; 3]);
                 assert_eq!(old.add(size / 2).read_volatile(), left);
             }
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "mimalloc")]
+    fn only_a_small_limit_shortens_the_purge_delay() {
+        // SAFETY: no other test uses mimalloc.
+        let delay = || unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
+        assert_eq!(delay(), 1000, "mimalloc has another default, or another number for the option");
+        for (memory, expected) in [(u64::MAX, 1000), (256 << 20, 1000), (128 << 20, 0)] {
+            fit_mimalloc_to(memory);
+            assert_eq!(delay(), expected);
         }
     }
 }
