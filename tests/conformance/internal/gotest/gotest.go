@@ -96,7 +96,7 @@ func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) erro
 		name  string
 	}
 	var tests []test
-	var total, skipped, late int
+	var total, skipped, late, cases int
 	for _, suite := range suites {
 		names, err := List(suite.Program)
 		if err != nil {
@@ -127,6 +127,11 @@ func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) erro
 			late++
 			continue
 		}
+		for excluded := range next.suite.Excluded {
+			if strings.HasPrefix(excluded, next.name+"/") {
+				cases++
+			}
+		}
 		name := filepath.Base(filepath.Dir(next.suite.Program)) + " " + next.name
 		if _, err := runner.Run(next.suite.Program, next.name, next.suite.Args...); errors.Is(err, ErrSkipped) {
 			skipped++
@@ -136,8 +141,8 @@ func RunAll(j *harness.Judge, limit string, only []string, suites ...Suite) erro
 		}
 	}
 	excluded := total - len(tests)
-	j.Say("left out %d of %d tests: %d excluded, %d skipped by themselves, %d after %s",
-		excluded+skipped+late, total, excluded, skipped, late, limit)
+	j.Say("left out %d of %d tests: %d excluded, %d skipped by themselves, %d after %s; and %d excluded cases of the others",
+		excluded+skipped+late, total, excluded, skipped, late, limit, cases)
 	return nil
 }
 
