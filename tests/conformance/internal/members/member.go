@@ -194,14 +194,14 @@ func (m *Member) PID() int {
 	return m.cmd.Process.Pid
 }
 
-// HasCrashed returns whether the process has ended with a signal for an error in the program.
+// HasCrashed returns whether the process has ended with another signal than those of Kill and Stop.
 func (m *Member) HasCrashed() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	select {
 	case <-m.exited:
-		signal := m.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal()
-		return signal == syscall.SIGSEGV || signal == syscall.SIGABRT || signal == syscall.SIGILL
+		status := m.cmd.ProcessState.Sys().(syscall.WaitStatus)
+		return status.Signaled() && status.Signal() != syscall.SIGKILL && status.Signal() != syscall.SIGTERM
 	default:
 		return false
 	}
