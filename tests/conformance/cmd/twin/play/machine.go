@@ -80,7 +80,11 @@ func (p *play) supervise(m *machine) {
 // noteExit records an end that no event has ordered. An order to stop is no order to crash.
 func (p *play) noteExit(exit record.Exit, isOrdered bool) {
 	if !isOrdered || exit.Crashed {
-		p.note(func(r *record.Record) { r.Exits = append(r.Exits, exit) })
+		p.note(func(r *record.Record) {
+			r.Exits = append(r.Exits, exit)
+			// A member that ends can make the play fail. Its exit is judged in any case, next to the events that explain it.
+			save(p.dir, record.Record{Faults: r.Faults, Exits: r.Exits, Treatments: r.Treatments})
+		})
 	}
 }
 

@@ -27,19 +27,21 @@ const orderVariable = "TWIN_PLAY"
 // longestPlay exceeds the sum of all time limits within a play.
 const longestPlay = 15 * time.Minute
 
+const recordFile = "record.json"
+
 type order struct {
 	Day          day.Day
 	Release, Dir string
 }
 
 // Run plays a day in a child process with its own network and mounts. `dir` receives the members' logs and record.json.
+// If the play fails, the record has only the panics and the exits.
 func Run(d day.Day, release, dir string) (r record.Record, err error) {
 	text, err := json.Marshal(order{d, release, dir})
 	if err = errors.Join(err, os.MkdirAll(dir, 0o755)); err != nil {
 		return r, err
 	}
 	if release != Etcd {
-		// A panic counts even if the play fails, and leaves no record.
 		defer func() { r.Breaches = append(r.Breaches, panicsIn(dir, d)...) }()
 	}
 	var complaint bytes.Buffer
@@ -50,13 +52,21 @@ func Run(d day.Day, release, dir string) (r record.Record, err error) {
 		child.Env = append(child.Env, name+"="+os.Getenv(name))
 	}
 	child.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
-	if err := child.Run(); err != nil {
-		return r, fmt.Errorf("%w: %s", err, bytes.TrimSpace(complaint.Bytes()))
+	failure := child.Run()
+	if text, err = os.ReadFile(filepath.Join(dir, recordFile)); err == nil {
+		err = json.Unmarshal(text, &r)
 	}
-	if text, err = os.ReadFile(filepath.Join(dir, "record.json")); err != nil {
-		return r, err
+	if failure != nil {
+		return r, fmt.Errorf("%w: %s", failure, bytes.TrimSpace(complaint.Bytes()))
 	}
-	return r, json.Unmarshal(text, &r)
+	return r, err
+}
+
+// save replaces the record that Run returns. The play may end at any moment.
+func save(dir string, r record.Record) {
+	text, err := json.MarshalIndent(r, "", " ")
+	file := filepath.Join(dir, recordFile)
+	must("the record", errors.Join(err, os.WriteFile(file+".new", text, 0o644), os.Rename(file+".new", file)))
 }
 
 // Serve plays a day and exits, if Run has started this process. Otherwise it returns at once.
@@ -70,8 +80,7 @@ func Serve() {
 	var o order
 	must("the order", json.Unmarshal([]byte(text), &o))
 	must("the loopback interface", raiseLoopback())
-	result, err := json.MarshalIndent(run(o.Day, o.Release, o.Dir), "", " ")
-	must("the record", errors.Join(err, os.WriteFile(filepath.Join(o.Dir, "record.json"), result, 0o644)))
+	save(o.Dir, run(o.Day, o.Release, o.Dir))
 	os.Exit(0)
 }
 

@@ -130,8 +130,11 @@ func TestAWatchEndsOnlyWithAKnownCause(t *testing.T) {
 }
 
 func TestACrashDuringAStopIsRecorded(t *testing.T) {
-	var p play
+	p := play{dir: t.TempDir()}
 	p.noteExit(record.Exit{}, true)
 	p.noteExit(record.Exit{Crashed: true}, true)
 	require.Equal(t, []record.Exit{{Crashed: true}}, p.record.Exits)
+	saved, err := os.ReadFile(filepath.Join(p.dir, recordFile))
+	require.NoError(t, err)
+	require.Contains(t, string(saved), `"Crashed": true`, "the play may fail before its end")
 }
