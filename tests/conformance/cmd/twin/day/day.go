@@ -118,6 +118,9 @@ func (d Day) hitBy(selected func(EventKind) bool) (names string) {
 	return names
 }
 
+// FirstLeader is the member that leads when the day begins.
+const FirstLeader = "a"
+
 // Each returns the names in a set of members.
 func Each(names string) []string { return strings.Split(names, "") }
 

@@ -97,7 +97,7 @@ func run(d day.Day, release, dir string) record.Record {
 	p.firstRevision = morning.revision
 	p.at(noon, func() { p.noonRevision = p.ledger.revision() })
 
-	p.lead(p.machines[0])
+	p.lead(p.machine(day.FirstLeader))
 	p.setDelays(d.RoundTrip, d.Sync)
 	p.began.Store(new(time.Now()))
 	close(p.dawn)
