@@ -107,17 +107,26 @@ func (c *client) awaitEvent(limit time.Duration, name string, sent time.Time, aw
 // mustLast records a state that must last all day. Call `end` if it ends.
 func (c *client) mustLast(name string) (end func(error)) {
 	var once sync.Once
-	note := func(outcome record.Outcome, reason string) {
+	note := func(outcome record.Outcome, reason, server string) {
 		once.Do(func() {
 			now := c.play.now()
 			call := record.Call{
-				Client: c.name, Name: name, At: c.at, Span: record.Span{From: now, To: now}, Outcome: outcome, Err: reason, Lasting: true,
+				Client: c.name, Name: name, At: c.at, Server: server, Span: record.Span{From: now, To: now}, Outcome: outcome, Err: reason, Lasting: true,
 			}
 			c.play.note(func(r *record.Record) { r.Calls = append(r.Calls, call) })
 		})
 	}
-	c.play.at(day.Length, func() { note(record.Succeeded, "") })
-	return func(err error) { note(record.Refused, err.Error()) }
+	c.play.at(day.Length, func() { note(record.Succeeded, "", "") })
+	return func(err error) {
+		stream, _ := errors.AsType[streamError](err)
+		note(record.Refused, err.Error(), stream.server)
+	}
+}
+
+// streamError is a failure on a stream, with the member that has answered on it last.
+type streamError struct {
+	error
+	server string
 }
 
 // put writes a key. It returns the revision, or 0 after a failure.

@@ -183,6 +183,7 @@ func leases(c *client) {
 			lack(fmt.Errorf("%d of %d leases were granted", n, count))
 		}
 	})
+	var server atomic.Uint64
 	keep := func() error {
 		var lease *clientv3.LeaseGrantResponse
 		if err := insist(c.play.working, func(ctx context.Context) (err error) {
@@ -196,13 +197,14 @@ func leases(c *client) {
 		if err != nil {
 			return err
 		}
-		for range renewals {
+		for renewal := range renewals {
+			server.Store(renewal.GetMemberId())
 			if isSample && c.hasEnded(lease.ID) {
 				c.play.confirmed.noteEnd(int64(lease.ID))
 				return errors.New("a lease has ended despite its renewal")
 			}
 		}
-		return errors.New("a lease was not renewed in time")
+		return streamError{errors.New("a lease was not renewed in time"), c.play.founders[fmt.Sprintf("%x", server.Load())]}
 	}
 	c.play.at(0, func() {
 		together(count, func(int) {

@@ -83,6 +83,8 @@ type Call struct {
 	Client, Name string
 	// At is the member that was asked. It is empty if the client has all endpoints.
 	At string
+	// Server is the member that has answered last on the stream of a lasting call, if that is known.
+	Server string
 	Span
 	Outcome Outcome
 	Err     string

@@ -90,27 +90,21 @@ var Intended = []Difference{
 		"A request that needs a damaged row fails.",
 		"etcd returns the wrong value.",
 		func(t Twins, f Finding) bool {
-			damaged := t.Ours.During(f.Span, damages...)
-			return strings.Contains(f.Call.Err, "is damaged") && (isIn(f.Member, damaged) || f.Member == "" && damaged != "")
-		},
-	},
-	{
-		"A member serves nothing while it restarts for its repair.",
-		"A majority serves when it begins. etcd keeps the damage.",
-		func(t Twins, f Finding) bool {
-			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
-				// Another member may fail after the repair has begun.
-				isNeeded := f.Member == member || !t.hasMajority(f.Span, member)
-				return isNeeded && t.mayRepair(member, f.Span)
+			return strings.Contains(f.Call.Err, "is damaged") && slices.ContainsFunc(day.Each(t.Ours.During(f.Span, damages...)), func(member string) bool {
+				return (f.Member == member || f.Member == "") && !t.isRepairOverdue(member, f.From) && !t.isRepaired(member, f.From)
 			})
 		},
 	},
 	{
-		"Writes wait for a disk that becomes slow as the repair of another member begins.",
-		"The repair does not know of it yet, and is not interrupted for it.",
+		"A member serves nothing while it restarts for its repair. If another one fails or becomes slow then, all calls wait.",
+		"A majority serves when the restart begins. etcd keeps the damage.",
 		func(t Twins, f Finding) bool {
+			// The repair explains only the time by which a call is late.
+			last := record.Span{From: max(f.From, f.To-f.Limit), To: f.To}
 			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
-				return t.mayRepair(member, f.Span) && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
+				isNeeded := f.Member == member || !t.hasMajority(f.Span, member) ||
+					f.Call.Outcome != record.Refused && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
+				return isNeeded && t.mayRepair(member, last)
 			})
 		},
 	},
@@ -215,19 +209,27 @@ const repairTime = 15 * time.Second
 
 // mayRepair returns whether the repair of a member can affect a call. A member that never finds its damage has no repair.
 func (t Twins) mayRepair(member string, call record.Span) bool {
-	mayLeave := func(at record.Span) bool {
-		hasFound := isIn(member, t.Ours.FoundDamage) && t.Ours.FoundAt[member] <= at.To+grace
-		return hasFound && isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member)
-	}
+	return !t.isRepairOverdue(member, call.From) && anyMoment(call.Widen(notice, 0), func(at record.Span) bool {
+		// A member whose database hangs still stores entries and votes. The repair may wait for it, but need not.
+		return t.mayLeave(member, at, day.HungDB) && !t.isRepaired(member, at.To)
+	})
+}
+
+// mayLeave returns whether a member has found the damage of an event, while the others have a majority.
+func (t Twins) mayLeave(member string, at record.Span, ignored ...day.EventKind) bool {
+	hasFound := isIn(member, t.Ours.FoundDamage) && t.Ours.FoundAt[member] <= at.To+grace
+	return hasFound && isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member, ignored...)
+}
+
+// isRepairOverdue returns whether a member has had more than `repairTime` for its repair.
+func (t Twins) isRepairOverdue(member string, by time.Duration) bool {
 	var spent time.Duration
-	for at := call.From; at > 0; at -= resolution {
-		if mayLeave(moment(at)) {
+	for at := by; at > 0; at -= resolution {
+		if t.mayLeave(member, moment(at)) {
 			spent += resolution
 		}
 	}
-	return spent <= repairTime && anyMoment(call.Widen(notice, 0), func(at record.Span) bool {
-		return mayLeave(at) && !t.isRepaired(member, at.To)
-	})
+	return spent > repairTime
 }
 
 // isRepaired returns whether a member has ended its repair by a time, and has served a read since.

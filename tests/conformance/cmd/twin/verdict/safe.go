@@ -1,6 +1,7 @@
 package verdict
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -86,15 +87,22 @@ func (t Twins) unsyncedWrites() (findings []Finding) {
 	return findings
 }
 
-// exposed returns the members whose data an event can have damaged, or can have made differ from that of another member.
-func (t Twins) exposed() string {
-	if len(t.amnesias()) > 0 || t.Day.Hit(day.PowerCut) != "" {
+// exposed returns the members whose data an event can have damaged, or can have made differ from that of another member, by a time.
+func (t Twins) exposed(by time.Duration) string {
+	// The judge notes an event just after it has caused it.
+	before := record.Span{To: by + grace}
+	if slices.ContainsFunc(t.amnesias(), before.Overlaps) || t.Ours.During(before, day.PowerCut) != "" {
 		return t.Day.Members()
 	}
-	members := t.Day.Destroyed()
+	var members string
+	for _, e := range t.Day.Events {
+		if e.Kind.Destroys() && e.From <= before.To {
+			members += e.At
+		}
+	}
 	for _, f := range t.Ours.Faults {
 		// No member copies a deleted file, or a file of the standby.
-		if !slices.Contains([]day.EventKind{day.Rot, day.OldRot, day.Spoil}, f.Kind) || f.At == day.StandbyName {
+		if !slices.Contains([]day.EventKind{day.Rot, day.OldRot, day.Spoil}, f.Kind) || f.At == day.StandbyName || !f.Overlaps(before) {
 			continue
 		}
 		// etcd does not notice its damage, so each member differs from it. With a short log, each member can need a database.
@@ -102,7 +110,7 @@ func (t Twins) exposed() string {
 			return t.Day.Members()
 		}
 		// A member that has missed entries can get the damage with a database.
-		members += t.Ours.Hit(f.Widen(notice, day.Length), day.EventKind.Silences)
+		members += t.Ours.Hit(record.Span{From: f.From - notice, To: before.To}, day.EventKind.Silences)
 	}
 	return members
 }
@@ -110,8 +118,8 @@ func (t Twins) exposed() string {
 // ownDamage returns the members that have logged damage which no event explains. Their repair hides it from the audit.
 func (t Twins) ownDamage() (findings []Finding) {
 	for _, member := range day.Each(t.Ours.FoundDamage) {
-		if !isIn(member, t.exposed()) {
-			findings = append(findings, Finding{Rule: keepsFiles, Member: member, Span: moment(day.Length), Detail: member + " has logged damage"})
+		if found := cmp.Or(t.Ours.FoundAt[member], day.Length); !isIn(member, t.exposed(found)) {
+			findings = append(findings, Finding{Rule: keepsFiles, Member: member, Span: moment(found), Detail: member + " has logged damage"})
 		}
 	}
 	return findings
@@ -123,7 +131,7 @@ func (t Twins) divergences() (findings []Finding) {
 	hasCause := strings.ContainsAny(t.Day.Hit(damages...), t.Day.Members()) || len(t.amnesias()) > 0
 	for _, treatment := range t.Ours.Treatments {
 		a := treatment.Advice
-		isOutOfReach := isIn(a.Subject, t.Day.Members()) && !isIn(a.Subject, t.exposed())
+		isOutOfReach := isIn(a.Subject, t.Day.Members()) && !isIn(a.Subject, t.exposed(max(treatment.Time, day.Length)))
 		if a.Check == "data" && strings.Contains(a.Fact, "differ") && (!hasCause || isOutOfReach) {
 			findings = append(findings, Finding{Rule: keeps(record.EqualData), Span: moment(treatment.Time), Detail: a.Fact})
 		}

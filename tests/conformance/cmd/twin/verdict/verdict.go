@@ -39,6 +39,8 @@ type Finding struct {
 	Detail string
 	// Call is Stanchion's call in a comparison with etcd.
 	Call record.Call
+	// Limit is the time that the call may take.
+	Limit time.Duration
 }
 
 // IsLike returns whether one finding is a repetition of the other.

@@ -100,6 +100,34 @@ func TestACutLinkIsComparedOnlyWhileBothEndsRunInEtcdsTwin(t *testing.T) {
 	}
 }
 
+func TestAStreamIsComparedUnlessItsClientHasChosenEtcd(t *testing.T) {
+	for _, c := range []struct {
+		at, server string
+		expected   []Rule
+	}{{"", "c", nil}, {"", "b", []Rule{succeeds}}, {"", "", []Rule{succeeds}}, {"c", "c", []Rule{succeeds}}} {
+		both := twins(t, "etcd=ac")
+		both.Etcd.Calls = []record.Call{{Name: record.KeepLeases, At: c.at, Span: span(24, 24), Outcome: record.Succeeded, Lasting: true}}
+		both.Ours.Calls = []record.Call{{Name: record.KeepLeases, At: c.at, Server: c.server, Span: span(7, 7), Outcome: record.Refused, Lasting: true}}
+		require.Equal(t, c.expected, both.broken(false), c)
+	}
+}
+
+func TestExpiredLeasesExcuseOnlyLaterWaitsAtEtcd(t *testing.T) {
+	for _, c := range []struct {
+		items, at string
+		lost      float64
+		expected  []Rule
+	}{
+		{"etcd=b sync=50ms", "b", 12, nil}, {"etcd=b sync=50ms", "", 12, nil}, {"etcd=b sync=50ms", "a", 12, []Rule{inTime}},
+		{"etcd=b sync=50ms", "b", 23, []Rule{inTime}}, {"etcd=b", "b", 12, []Rule{inTime}}, {"sync=50ms", "", 12, []Rule{inTime}},
+	} {
+		both := twins(t, c.items)
+		both.Etcd.Calls = calls(record.Read, c.at, record.Succeeded)
+		both.Ours.Calls = []record.Call{call(record.KeepLeases, "", c.lost, c.lost, record.Refused), call(record.Read, c.at, 20, 22, record.Succeeded)}
+		require.Equal(t, c.expected, both.broken(true), c)
+	}
+}
+
 func TestACallCountsOnlyUntilItsClientPauses(t *testing.T) {
 	for _, c := range []struct {
 		client   string
@@ -383,6 +411,36 @@ func TestARepairExcusesCallsForALimitedTimeAfterTheDamageIsFound(t *testing.T) {
 	}
 }
 
+func TestOnlyAPendingRepairExcusesACall(t *testing.T) {
+	const row, refused, late = "etcdserver: the database is damaged", record.Refused, record.TimedOut
+	for name, c := range map[string]struct {
+		items, at, err     string
+		repaired, from, to float64
+		outcome            record.Outcome
+		isIntended         bool
+	}{
+		"a row, at any member":       {"rot@a:4s", "", row, 0, 10, 10, refused, true},
+		"a row after the repair":     {"rot@a:4s", "", row, 6, 10, 10, refused, false},
+		"a row without a repair":     {"rot@a:4s", "a", row, 0, 23, 23, refused, false},
+		"a row without a majority":   {"rot@a:4s stop@b:2s-19s", "a", row, 0, 23, 23, refused, true},
+		"a wait for the repair":      {"rot@a:4s", "a", "", 6, 5, 10, late, true},
+		"a wait beyond the repair":   {"rot@a:4s", "a", "", 6, 5, 49, late, false},
+		"next to a hung database":    {"hung-db@b:2s-19s rot@a:4s", "a", "", 6, 5, 7, record.Succeeded, true},
+		"next to a hung disk":        {"hung-disk@b:2s-19s rot@a:4s", "a", "", 6, 5, 10, late, false},
+		"a wait for a slow disk":     {"rot@a:4s slow-disk@b:2s-19s", "c", "", 0, 10, 15, late, true},
+		"a refusal next to that one": {"rot@a:4s slow-disk@b:2s-19s", "c", "permission denied", 0, 10, 10, refused, false},
+	} {
+		both := twins(t, c.items)
+		both.Etcd.Calls = calls(record.Write, c.at, record.Succeeded)
+		both.Ours.Calls = []record.Call{call(record.Write, c.at, c.from, c.to, c.outcome), call(record.Read, "a", 7, 7, record.Succeeded)}
+		both.Ours.Calls[0].Err = c.err
+		if c.repaired > 0 {
+			both.Ours.Repaired = map[string]time.Duration{"a": span(0, c.repaired).To}
+		}
+		require.Equal(t, c.isIntended, both.broken(true) == nil, name)
+	}
+}
+
 func TestDeletedFilesMustBeReportedWithoutTheScrubber(t *testing.T) {
 	both := twins(t, "delete-log@b:4s")
 	both.Ours.Inspections = []record.Inspection{{Span: span(11, 12), Doctor: &record.Doctor{}}}
@@ -555,6 +613,16 @@ func TestDamageExplainsOnlyThatOfMembersThatItCanReach(t *testing.T) {
 			require.Empty(t, both.broken(true), items)
 		} else {
 			require.Equal(t, []Rule{keeps(record.EqualData), keepsFiles}, both.broken(true), items)
+		}
+	}
+}
+
+func TestOnlyAnEarlierEventExplainsDamage(t *testing.T) {
+	for _, items := range []string{"rot@c:8s", "short-log rot@a:8s", "rot@a:2s kill@c:8s-14s", "slow-disk@b:2s-14s wipe@a:8s", "power-cut@abc:8s"} {
+		for found, rules := range map[time.Duration][]Rule{5 * time.Second: {keepsFiles}, 15 * time.Second: nil} {
+			both := twins(t, items)
+			both.Ours.FoundDamage, both.Ours.FoundAt = "c", map[string]time.Duration{"c": found}
+			require.Equal(t, rules, both.broken(true), items)
 		}
 	}
 }

@@ -35,7 +35,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 	}
 	for _, call := range t.Ours.Calls {
 		slowest, isServed := slowestOf(series[call.Series()], t.surroundings(call), call.WriteTime)
-		if !isServed || t.etcdFailsTheWrite(call) || t.crashHasEndedCut(call) {
+		if !isServed || t.etcdFailsTheWrite(call) || t.crashHasEndedCut(call) || t.meetsEtcdByChance(call) {
 			continue
 		}
 		if call.Name == record.LearnLoss {
@@ -47,7 +47,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 			call.To = record.Pause.From
 		}
 		slowest = max(slowest, t.pendingRestart(call), t.pendingLock(call))
-		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call}
+		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call, Limit: 2*slowest + grace}
 		f.Detail = fmt.Sprintf("the call %s after %.1f s; etcd needs %.1f s", call.Outcome, call.Length().Seconds(), slowest.Seconds())
 		if call.Err != "" {
 			f.Detail += ": " + call.Err
@@ -58,7 +58,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 			continue
 		case call.Outcome == record.Refused:
 			f.Rule = succeeds
-		case comparesTimes && took > 2*slowest+grace:
+		case comparesTimes && took > f.Limit:
 			f.Rule = inTime
 		case call.Outcome != record.Succeeded && took > stuck*slowest+grace:
 			f.Rule = succeeds
@@ -91,6 +91,19 @@ func (t Twins) crashHasEndedCut(call record.Call) bool {
 			return len(near) == 1 && isIn(near, t.Day.Etcd) && (call.At == near || call.At == "") && e.Time < call.To
 		})
 	})
+}
+
+// meetsEtcdByChance returns whether a member of etcd can have failed a call for a reason that the twins do not share.
+func (t Twins) meetsEtcdByChance(call record.Call) bool {
+	if call.Name == record.KeepLeases {
+		// Each twin chooses its own member for the stream. Only as the leader does etcd renew that many leases.
+		return call.At == "" && isIn(call.Server, t.Day.Etcd)
+	}
+	// etcd syncs its database for each lease that expires. The leases of the twins expire at different times.
+	hasExpiry := slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool {
+		return c.Name == record.KeepLeases && c.Outcome == record.Refused && c.From < call.To
+	})
+	return hasExpiry && t.Day.Sync > 0 && call.Outcome != record.Refused && (isIn(call.At, t.Day.Etcd) || call.At == "" && t.Day.Etcd != "")
 }
 
 // meetsPause returns whether the pause of its client begins during a call. etcd's may have ended just before that.
