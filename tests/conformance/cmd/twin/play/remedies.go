@@ -103,13 +103,15 @@ func (p *play) treat() {
 			continue
 		}
 		t := record.Treatment{Advice: findings[next], Time: p.now()}
+		// It explains exits from its beginning on.
+		p.note(func(r *record.Record) { r.Treatments = append(r.Treatments, t) })
 		t.Output, t.Removed = p.apply(t.Advice)
 		tried, findings = append(tried, t.Advice), nil
 		// Without a report, nothing shows that the remedy has helped.
 		if after := p.doctor(true); after != nil {
 			findings, t.Helped = after.Findings, !slices.ContainsFunc(after.Findings, t.Advice.IsLike)
 		}
-		p.note(func(r *record.Record) { r.Treatments = append(r.Treatments, t) })
+		p.note(func(r *record.Record) { r.Treatments[len(r.Treatments)-1] = t })
 	}
 }
 
