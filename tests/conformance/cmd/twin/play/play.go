@@ -211,11 +211,11 @@ func (p *play) measure(parent context.Context, c record.Call, limit time.Duratio
 		c.Outcome = record.Unfinished
 	case c.Length() >= timeout || errors.Is(err, context.DeadlineExceeded):
 		c.Outcome, c.Err = record.TimedOut, err.Error()
-		if last := refusal.Load(); last != nil {
-			c.Err += fmt.Sprint(", after: ", *last)
-		}
 	default:
 		c.Outcome, c.Err = record.Refused, err.Error()
+	}
+	if last := refusal.Load(); last != nil && (c.Outcome == record.TimedOut || c.Outcome == record.Unfinished) {
+		c.Err = fmt.Sprint(err, ", after: ", *last)
 	}
 	p.note(func(r *record.Record) { r.Calls = append(r.Calls, c) })
 	return err
