@@ -91,7 +91,9 @@ var Intended = []Difference{
 		"etcd returns the wrong value.",
 		func(t Twins, f Finding) bool {
 			return strings.Contains(f.Call.Err, "is damaged") && slices.ContainsFunc(day.Each(t.Ours.During(f.Span, damages...)), func(member string) bool {
-				return (f.Member == member || f.Member == "") && !t.isRepairOverdue(member, f.From) && !t.isRepaired(member, f.From)
+				// The damage stays if only etcd has a copy.
+				isOverdue := t.Day.Etcd == "" && t.isRepairOverdue(member, f.From)
+				return (f.Member == member || f.Member == "") && !isOverdue && !t.isRepaired(member, f.From)
 			})
 		},
 	},
@@ -102,7 +104,7 @@ var Intended = []Difference{
 			// The repair explains only the time by which a call is late.
 			last := record.Span{From: max(f.From, f.To-f.Limit), To: f.To}
 			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
-				isNeeded := f.Member == member || !t.hasMajority(f.Span, member) ||
+				isNeeded := f.Member == member || !t.hasMajority(f.Span, member, day.HungDB) ||
 					f.Call.Outcome != record.Refused && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
 				return isNeeded && t.mayRepair(member, last)
 			})
@@ -210,22 +212,22 @@ const repairTime = 15 * time.Second
 // mayRepair returns whether the repair of a member can affect a call. A member that never finds its damage has no repair.
 func (t Twins) mayRepair(member string, call record.Span) bool {
 	return !t.isRepairOverdue(member, call.From) && anyMoment(call.Widen(notice, 0), func(at record.Span) bool {
-		// A member whose database hangs still stores entries and votes. The repair may wait for it, but need not.
-		return t.mayLeave(member, at, day.HungDB) && !t.isRepaired(member, at.To)
+		return t.mayLeave(member, at) && !t.isRepaired(member, at.To)
 	})
 }
 
-// mayLeave returns whether a member has found the damage of an event, while the others have a majority.
-func (t Twins) mayLeave(member string, at record.Span, ignored ...day.EventKind) bool {
+// mayLeave returns whether a member has found the damage of an event, while the others have a majority. A member whose database
+// hangs still stores entries and votes.
+func (t Twins) mayLeave(member string, at record.Span) bool {
 	hasFound := isIn(member, t.Ours.FoundDamage) && t.Ours.FoundAt[member] <= at.To+grace
-	return hasFound && isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member, ignored...)
+	return hasFound && isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member, day.HungDB)
 }
 
-// isRepairOverdue returns whether a member has had more than `repairTime` for its repair.
+// isRepairOverdue returns whether a member has had more than `repairTime` for its repair. It may wait for a sick peer.
 func (t Twins) isRepairOverdue(member string, by time.Duration) bool {
 	var spent time.Duration
 	for at := by; at > 0; at -= resolution {
-		if t.mayLeave(member, moment(at)) {
+		if t.mayLeave(member, moment(at)) && strings.Trim(t.Ours.During(moment(at), delays...), member) == "" {
 			spent += resolution
 		}
 	}

@@ -119,13 +119,19 @@ func TestExpiredLeasesExcuseOnlyLaterWaitsAtEtcd(t *testing.T) {
 		expected  []Rule
 	}{
 		{"etcd=b sync=50ms", "b", 12, nil}, {"etcd=b sync=50ms", "", 12, nil}, {"etcd=b sync=50ms", "a", 12, []Rule{inTime}},
-		{"etcd=b sync=50ms", "b", 23, []Rule{inTime}}, {"etcd=b", "b", 12, []Rule{inTime}}, {"sync=50ms", "", 12, []Rule{inTime}},
+		{"etcd=b sync=50ms", "b", 23, []Rule{inTime}}, {"etcd=b sync=2ms", "b", 12, []Rule{inTime}}, {"sync=50ms", "", 12, []Rule{inTime}},
 	} {
 		both := twins(t, c.items)
 		both.Etcd.Calls = calls(record.Read, c.at, record.Succeeded)
 		both.Ours.Calls = []record.Call{call(record.KeepLeases, "", c.lost, c.lost, record.Refused), call(record.Read, c.at, 20, 22, record.Succeeded)}
 		require.Equal(t, c.expected, both.broken(true), c)
 	}
+	both := twins(t, "etcd=b sync=300ms")
+	recovery := record.Call{Client: record.Operator, Name: record.Recovery, At: "b", Span: span(24, 24), Outcome: record.Succeeded}
+	both.Etcd.Calls = []record.Call{recovery}
+	recovery.Span, recovery.Outcome = span(24, 49), record.TimedOut
+	both.Ours.Calls = []record.Call{call(record.KeepLeases, "", 12, 12, record.Refused), recovery}
+	require.Equal(t, []Rule{succeeds}, both.broken(false))
 }
 
 func TestACallCountsOnlyUntilItsClientPauses(t *testing.T) {
@@ -426,6 +432,9 @@ func TestOnlyAPendingRepairExcusesACall(t *testing.T) {
 		"a wait for the repair":      {"rot@a:4s", "a", "", 6, 5, 10, late, true},
 		"a wait beyond the repair":   {"rot@a:4s", "a", "", 6, 5, 49, late, false},
 		"next to a hung database":    {"hung-db@b:2s-19s rot@a:4s", "a", "", 6, 5, 7, record.Succeeded, true},
+		"elsewhere, next to that":    {"hung-db@b:2s-19s rot@a:4s", "c", "", 0, 10, 15, late, false},
+		"a row next to a slow peer":  {"slow-disk@b:2s-19s rot@a:4s", "a", row, 0, 23, 23, refused, true},
+		"a row without a donor":      {"etcd=bc rot@a:4s", "a", row, 0, 23, 23, refused, true},
 		"next to a hung disk":        {"hung-disk@b:2s-19s rot@a:4s", "a", "", 6, 5, 10, late, false},
 		"a wait for a slow disk":     {"rot@a:4s slow-disk@b:2s-19s", "c", "", 0, 10, 15, late, true},
 		"a refusal next to that one": {"rot@a:4s slow-disk@b:2s-19s", "c", "permission denied", 0, 10, 10, refused, false},

@@ -25,6 +25,8 @@ const (
 	stuck = 10
 	// hops is the number of processes on the way of a call. On a busy machine, each may wait as long as the judge.
 	hops = 5
+	// expirySyncs is the number of syncs for which a call at etcd waits while many leases expire: two for each lease before it.
+	expirySyncs = 40
 )
 
 // neverWorse compares each call with the slowest one of its series that etcd has served at about the same time.
@@ -46,7 +48,7 @@ func (t Twins) neverWorse(comparesTimes bool) (findings []Finding) {
 		if t.meetsPause(call) {
 			call.To = record.Pause.From
 		}
-		slowest = max(slowest, t.pendingRestart(call), t.pendingLock(call))
+		slowest = max(slowest, t.pendingRestart(call), t.pendingLock(call), t.pendingExpiry(call))
 		f := Finding{Subject: call.Series(), Member: call.At, Span: call.Span, Call: call, Limit: 2*slowest + grace}
 		f.Detail = fmt.Sprintf("the call %s after %.1f s; etcd needs %.1f s", call.Outcome, call.Length().Seconds(), slowest.Seconds())
 		if call.Err != "" {
@@ -93,17 +95,10 @@ func (t Twins) crashHasEndedCut(call record.Call) bool {
 	})
 }
 
-// meetsEtcdByChance returns whether a member of etcd can have failed a call for a reason that the twins do not share.
+// meetsEtcdByChance returns whether a client with all endpoints has chosen a member of etcd for its stream. In the other twin,
+// it may have chosen the leader, which renews leases much faster than the followers of etcd.
 func (t Twins) meetsEtcdByChance(call record.Call) bool {
-	if call.Name == record.KeepLeases {
-		// Each twin chooses its own member for the stream. Only as the leader does etcd renew that many leases.
-		return call.At == "" && isIn(call.Server, t.Day.Etcd)
-	}
-	// etcd syncs its database for each lease that expires. The leases of the twins expire at different times.
-	hasExpiry := slices.ContainsFunc(t.Ours.Calls, func(c record.Call) bool {
-		return c.Name == record.KeepLeases && c.Outcome == record.Refused && c.From < call.To
-	})
-	return hasExpiry && t.Day.Sync > 0 && call.Outcome != record.Refused && (isIn(call.At, t.Day.Etcd) || call.At == "" && t.Day.Etcd != "")
+	return call.At == "" && isIn(call.Server, t.Day.Etcd)
 }
 
 // meetsPause returns whether the pause of its client begins during a call. etcd's may have ended just before that.
@@ -147,6 +142,19 @@ func (t Twins) pendingLock(call record.Call) time.Duration {
 		return 0
 	}
 	return slices.Min(waits)
+}
+
+// pendingExpiry returns how long a member of etcd can stall the call of a client after the client `leases` has lost its leases.
+// They expire at another time in each twin.
+func (t Twins) pendingExpiry(call record.Call) time.Duration {
+	isLoss := func(c record.Call) bool {
+		return c.Name == record.KeepLeases && c.Outcome == record.Refused && c.From < call.To
+	}
+	reachesEtcd := isIn(call.At, t.Day.Etcd) || call.At == "" && t.Day.Etcd != ""
+	if reachesEtcd && call.Client != record.Operator && slices.ContainsFunc(t.Ours.Calls, isLoss) {
+		return expirySyncs * t.Day.Sync
+	}
+	return 0
 }
 
 // alwaysTimesOut returns whether a series has several timeouts and no success. Its limit may be less than twice etcd's time.
