@@ -67,11 +67,13 @@ func (i *inspection) hasCause(check, subject string) bool {
 	destroyed, sound := i.destroyed(), i.sound()
 	isCalm, isMember := sound == i.Day.Members(), slices.Contains(day.Each(i.Day.Members()), subject)
 	isSound := isCalm || isMember && isIn(subject, sound)
+	// A member that was away can return with a write that the others have forgotten.
+	mayDiffer := isMember && i.hasForgotten()
 	switch check {
 	case "damage":
-		return isIn(subject, destroyed+i.soFar(day.PowerCut))
+		return mayDiffer || isIn(subject, destroyed+i.soFar(day.PowerCut))
 	case "data":
-		return isIn(subject, destroyed) || subject == "cluster" && destroyed != ""
+		return mayDiffer || isIn(subject, destroyed) || subject == "cluster" && destroyed != ""
 	case "disk-space":
 		return isIn(subject, i.Ours.During(i.period, day.FullDisk)) || i.busy && isIn(subject, i.soFar(day.FullDisk))
 	case "alarm":

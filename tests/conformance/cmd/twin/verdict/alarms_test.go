@@ -38,6 +38,13 @@ func TestAFaultExplainsNoWarningAboutAnotherMemberThatServes(t *testing.T) {
 	}
 }
 
+func TestOnlyAForgottenWriteExplainsOtherDataAtAMemberThatWasAway(t *testing.T) {
+	both := warns(t, "isolate@c:3s-9s rollback@a:5s", "abc", "data", "c")
+	require.Contains(t, both.broken(false), doctorBlamesRight)
+	both.Ours.Breaches = []record.Breach{loss(4, 20)}
+	require.NotContains(t, both.broken(false), doctorBlamesRight)
+}
+
 func TestABusyMachineExplainsOnlyWarningsAboutTime(t *testing.T) {
 	for check, isExplained := range map[string]bool{"unreachable": true, "slow-disk": true, "cut-link": true, "damage": false, "quota": false} {
 		both := warns(t, "", "abc", check, "c")

@@ -36,7 +36,7 @@ const replication = 2 * time.Second
 // hasStored returns whether a member must have stored a lost write by a time. After a fault, it has the time of notice to catch up.
 func (t Twins) hasStored(member string, loss record.Breach, by time.Duration) bool {
 	transfer := moment(loss.Written+loss.WriteTime).Widen(0, replication+2*(t.Day.RoundTrip+t.Day.Sync))
-	if isIn(member, t.Ours.During(transfer, delays...)) {
+	if isIn(member, t.Ours.During(transfer, day.SlowDisk)) {
 		transfer.To += replication
 	}
 	return anyMoment(record.Span{From: transfer.To + t.Ours.Stalled(transfer), To: by}, func(at record.Span) bool {
@@ -46,15 +46,13 @@ func (t Twins) hasStored(member string, loss record.Breach, by time.Duration) bo
 	})
 }
 
-// delays are the faults with which a member still stores entries, but later.
-var delays = []day.EventKind{day.SlowDisk, day.HungDB}
-
 // stopsEntries returns whether a fault can keep entries from its members at a time. A cut needs the leader at one end.
+// A member whose database hangs takes entries only until its memory for them is full.
 func (t Twins) stopsEntries(f record.Fault, at time.Duration) bool {
 	if f.Kind == day.Cut && !isIn(day.FirstLeader, f.At) {
 		return isIn(day.FirstLeader, t.Ours.Hit(record.Span{To: at}, func(day.EventKind) bool { return true }))
 	}
-	return f.Kind.Silences() && !slices.Contains(delays, f.Kind)
+	return f.Kind.Silences() && f.Kind != day.SlowDisk
 }
 
 // isForgotten returns whether a breach is the loss of a write that no member of some majority had after an amnesia.

@@ -47,7 +47,7 @@ func TestAWriteMayBeLostOnlyIfAMajorityLacksIt(t *testing.T) {
 		{"slow-disk@b:8s-14s wipe@a:10s", loss(7, 24), true},
 		{"slow-disk@b:8s-14s wipe@a:10s", late, true},
 		{"slow-disk@b:2s-14s wipe@a:10s", loss(3, 24), false},
-		{"hung-db@b:2s-14s wipe@a:10s", loss(3, 24), false},
+		{"hung-db@b:2s-14s wipe@a:10s", loss(3, 24), true},
 		{"hung-disk@b:2s-14s wipe@a:10s", loss(3, 24), true},
 		{"cut@bc:2s-14s wipe@a:10s", loss(3, 24), false},
 		{"cut@ab:2s-14s wipe@a:10s", loss(3, 24), true},

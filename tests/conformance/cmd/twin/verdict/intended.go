@@ -217,7 +217,7 @@ func (t Twins) mayRepair(member string, call record.Span) bool {
 }
 
 // mayLeave returns whether a member has found the damage of an event, while the others have a majority. A member whose database
-// hangs still stores entries and votes.
+// hangs still votes, and stores entries for a while.
 func (t Twins) mayLeave(member string, at record.Span) bool {
 	hasFound := isIn(member, t.Ours.FoundDamage) && t.Ours.FoundAt[member] <= at.To+grace
 	return hasFound && isIn(member, t.Ours.During(record.Span{To: at.To}, damages...)) && t.hasMajority(at, member, day.HungDB)
@@ -227,7 +227,7 @@ func (t Twins) mayLeave(member string, at record.Span) bool {
 func (t Twins) isRepairOverdue(member string, by time.Duration) bool {
 	var spent time.Duration
 	for at := by; at > 0; at -= resolution {
-		if t.mayLeave(member, moment(at)) && strings.Trim(t.Ours.During(moment(at), delays...), member) == "" {
+		if t.mayLeave(member, moment(at)) && strings.Trim(t.Ours.During(moment(at), day.SlowDisk, day.HungDB), member) == "" {
 			spent += resolution
 		}
 	}
