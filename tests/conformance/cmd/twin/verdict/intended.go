@@ -92,20 +92,21 @@ var Intended = []Difference{
 		func(t Twins, f Finding) bool {
 			return strings.Contains(f.Call.Err, "is damaged") && slices.ContainsFunc(day.Each(t.Ours.During(f.Span, damages...)), func(member string) bool {
 				// The damage stays if only etcd has a copy.
-				isOverdue := t.Day.Etcd == "" && t.isRepairOverdue(member, f.From)
+				hasDonor := strings.Trim(t.Day.Members(), t.Day.Etcd+member) != ""
+				isOverdue := hasDonor && t.isRepairOverdue(member, f.From)
 				return (f.Member == member || f.Member == "") && !isOverdue && !t.isRepaired(member, f.From)
 			})
 		},
 	},
 	{
-		"A member serves nothing while it restarts for its repair. If another one fails or becomes slow then, all calls wait.",
+		"A member serves nothing while it restarts for its repair. If another one fails or has just become slow, all calls wait.",
 		"A majority serves when the restart begins. etcd keeps the damage.",
 		func(t Twins, f Finding) bool {
 			// The repair explains only the time by which a call is late.
 			last := record.Span{From: max(f.From, f.To-f.Limit), To: f.To}
 			return slices.ContainsFunc(day.Each(t.Day.Members()), func(member string) bool {
 				isNeeded := f.Member == member || !t.hasMajority(f.Span, member, day.HungDB) ||
-					f.Call.Outcome != record.Refused && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
+					f.Call.Outcome != record.Refused && f.Length() <= f.Limit+slowCommits && t.needsNewSlowDisk(member, f.Widen(nearby, 0))
 				return isNeeded && t.mayRepair(member, last)
 			})
 		},
@@ -241,6 +242,9 @@ func (t Twins) isRepaired(member string, by time.Duration) bool {
 		return c.At == member && c.Name == record.Read && c.Outcome == record.Succeeded && end < c.From && c.To < by
 	})
 }
+
+// slowCommits is the time that a slow disk adds to a call if the majority needs it: ten syncs.
+const slowCommits = 3 * time.Second
 
 // needsNewSlowDisk returns whether a majority without a damaged member needs a disk that was not known to be slow at the damage.
 func (t Twins) needsNewSlowDisk(member string, period record.Span) bool {

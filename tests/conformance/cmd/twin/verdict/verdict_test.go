@@ -436,7 +436,9 @@ func TestOnlyAPendingRepairExcusesACall(t *testing.T) {
 		"a row next to a slow peer":  {"slow-disk@b:2s-19s rot@a:4s", "a", row, 0, 23, 23, refused, true},
 		"a row without a donor":      {"etcd=bc rot@a:4s", "a", row, 0, 23, 23, refused, true},
 		"next to a hung disk":        {"hung-disk@b:2s-19s rot@a:4s", "a", "", 6, 5, 10, late, false},
-		"a wait for a slow disk":     {"rot@a:4s slow-disk@b:2s-19s", "c", "", 0, 10, 15, late, true},
+		"a wait for a slow disk":     {"rot@a:4s slow-disk@b:2s-19s", "c", "", 0, 10, 12, record.Succeeded, true},
+		"a timeout next to that one": {"rot@a:4s slow-disk@b:2s-19s", "c", "", 0, 10, 15, late, false},
+		"a row with one donor":       {"etcd=c rot@a:4s", "a", row, 0, 23, 23, refused, false},
 		"a refusal next to that one": {"rot@a:4s slow-disk@b:2s-19s", "c", "permission denied", 0, 10, 10, refused, false},
 	} {
 		both := twins(t, c.items)
