@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,8 +82,8 @@ func (c *client) doWithin(limit time.Duration, name string, request func(context
 	return nil == c.play.measure(c.until(limit), call, limit, func(ctx context.Context) error {
 		for {
 			err := request(ctx)
-			// A member forgets its tokens at a restart.
-			isTransient := harness.Transient(err) || errors.Is(err, rpctypes.ErrInvalidAuthToken)
+			// A member forgets its tokens at a restart. A lock has only the text with which its watch was canceled.
+			isTransient := harness.Transient(err) || err != nil && strings.HasSuffix(err.Error(), rpctypes.ErrInvalidAuthToken.Error())
 			if !isTransient || !pause(ctx, 100*time.Millisecond) {
 				return err
 			}

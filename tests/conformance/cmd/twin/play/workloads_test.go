@@ -54,6 +54,17 @@ func TestWorkloadsHideNoRefusals(t *testing.T) {
 	})
 }
 
+func TestACallIsRepeatedAfterBothFormsOfAnInvalidToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &client{play: &play{working: t.Context()}}
+		answers := []error{rpctypes.ErrInvalidAuthToken, errors.New(rpctypes.ErrGRPCInvalidAuthToken.Error()), nil}
+		require.True(t, c.do("lock", func(context.Context) (err error) {
+			err, answers = answers[0], answers[1:]
+			return err
+		}))
+	})
+}
+
 func TestAWatchShowsAPutAndItsExpiry(t *testing.T) {
 	kv := pair("a", "new", 3)
 	check := func(events ...*clientv3.Event) error {
