@@ -4,6 +4,7 @@
 package play
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -193,7 +194,7 @@ func (p *play) blame(member string, breaches []record.Breach) {
 	}
 }
 
-// refusalKey finds the last refusal of a call in its context. The Go client repeats such a call, and then reports only its timeout.
+// refusalKey finds the last refusal of a call in its context. The Go client repeats such a call, and then reports only its result.
 type refusalKey struct{}
 
 // measure makes a call with a time limit, and records its outcome.
@@ -214,8 +215,8 @@ func (p *play) measure(parent context.Context, c record.Call, limit time.Duratio
 	default:
 		c.Outcome, c.Err = record.Refused, err.Error()
 	}
-	if last := refusal.Load(); last != nil && (c.Outcome == record.TimedOut || c.Outcome == record.Unfinished) {
-		c.Err = fmt.Sprint(err, ", after: ", *last)
+	if last := refusal.Load(); last != nil && c.Outcome != record.Refused {
+		c.Err = fmt.Sprint(cmp.Or(c.Err, string(c.Outcome)), ", after: ", *last)
 	}
 	p.note(func(r *record.Record) { r.Calls = append(r.Calls, c) })
 	return err

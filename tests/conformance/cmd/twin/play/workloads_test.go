@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -63,6 +64,15 @@ func TestACallIsRepeatedAfterBothFormsOfAnInvalidToken(t *testing.T) {
 			return err
 		}))
 	})
+}
+
+func TestACallThatSucceedsKeepsItsLastRefusal(t *testing.T) {
+	var p play
+	require.NoError(t, p.measure(t.Context(), record.Call{}, timeout, func(ctx context.Context) error {
+		ctx.Value(refusalKey{}).(*atomic.Pointer[error]).Store(new(errors.New("the database is damaged")))
+		return nil
+	}))
+	require.Equal(t, "succeeded, after: the database is damaged", p.record.Calls[0].Err)
 }
 
 func TestAWatchShowsAPutAndItsExpiry(t *testing.T) {
