@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -43,6 +44,16 @@ func TestOnlyAForgottenWriteExplainsOtherDataAtAMemberThatWasAway(t *testing.T) 
 	require.Contains(t, both.broken(false), doctorBlamesRight)
 	both.Ours.Breaches = []record.Breach{loss(4, 20)}
 	require.NotContains(t, both.broken(false), doctorBlamesRight)
+}
+
+func TestASoundMemberLacksALeaderOnlyDuringAHandover(t *testing.T) {
+	probes := soundProbes()
+	probes.Metrics[record.HasLeader] = 0
+	for handover, isFalse := range map[float64]bool{10.8: false, 8: true, 13: true} {
+		both := inspected(t, "rot@a:7s", "abc", probes)
+		both.Ours.DamageHandovers = []time.Duration{span(0, handover).To}
+		require.Equal(t, isFalse, slices.Contains(both.broken(false), metricsBlameRight), handover)
+	}
 }
 
 func TestABusyMachineExplainsOnlyWarningsAboutTime(t *testing.T) {

@@ -156,12 +156,17 @@ var Intended = []Difference{
 
 // awaitsHandover returns whether a call has succeeded, and has only waited for the handover of a sick or damaged leader.
 func (t Twins) awaitsHandover(c record.Call) bool {
-	// The successor catches up, gets the order, wins the votes and commits its first entry. The call needs two more rounds.
-	limit := 6*(t.Day.RoundTrip+t.Day.Sync) + grace
-	isMet := func(begin time.Duration) bool { return moment(begin).Widen(0, limit).Overlaps(c.Span) }
+	return c.Outcome == record.Succeeded && c.Length() <= t.handoverTime() && t.meetsHandover(c.Span)
+}
+
+// handoverTime has six rounds. The successor catches up, gets the order, wins the votes and commits its first entry. A call needs two more.
+func (t Twins) handoverTime() time.Duration { return 6*(t.Day.RoundTrip+t.Day.Sync) + grace }
+
+// meetsHandover returns whether a sick or damaged leader hands over during a period.
+func (t Twins) meetsHandover(period record.Span) bool {
+	isMet := func(begin time.Duration) bool { return moment(begin).Widen(0, t.handoverTime()).Overlaps(period) }
 	isOfSick := func(r record.Reaction) bool { return r.Successor != "" && isMet(r.Time) }
-	return c.Outcome == record.Succeeded && c.Length() <= limit &&
-		(slices.ContainsFunc(t.Ours.Reactions, isOfSick) || slices.ContainsFunc(t.Ours.DamageHandovers, isMet))
+	return slices.ContainsFunc(t.Ours.Reactions, isOfSick) || slices.ContainsFunc(t.Ours.DamageHandovers, isMet)
 }
 
 // failover is the time in which all members serve again after a fault of the leader, with the calls that have waited.

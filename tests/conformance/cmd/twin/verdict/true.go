@@ -297,7 +297,8 @@ func (i *inspection) metrics(member string, metrics map[string]float64) {
 		}
 	}
 	for name, least := range map[string]float64{record.HasLeader: 1, record.DiskFree: fullBelow} {
-		if value, isShown := metrics[name]; isShown && value < least && isIn(member, i.sound()) {
+		isElecting := name == record.HasLeader && i.meetsHandover(i.Span)
+		if value, isShown := metrics[name]; isShown && value < least && isIn(member, i.sound()) && !isElecting {
 			i.find(metricsBlameRight, name, member, "it is %.0f at %s", value, member)
 		}
 	}
