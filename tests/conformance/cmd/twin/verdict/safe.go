@@ -131,7 +131,7 @@ func (t Twins) divergences() (findings []Finding) {
 	hasCause := strings.ContainsAny(t.Day.Hit(damages...), t.Day.Members()) || len(t.amnesias()) > 0
 	for _, treatment := range t.Ours.Treatments {
 		a := treatment.Advice
-		isOutOfReach := isIn(a.Subject, t.Day.Members()) && !isIn(a.Subject, t.exposed(max(treatment.Time, day.Length)))
+		isOutOfReach := isIn(a.Subject, t.Day.Members()) && !isIn(a.Subject, t.exposed(day.Length))
 		if a.Check == "data" && strings.Contains(a.Fact, "differ") && (!hasCause || isOutOfReach) {
 			findings = append(findings, Finding{Rule: keeps(record.EqualData), Span: moment(treatment.Time), Detail: a.Fact})
 		}
