@@ -47,7 +47,7 @@ func (t Twins) hasStored(member string, loss record.Breach, by time.Duration) bo
 }
 
 // stopsEntries returns whether a fault can keep entries from its members at a time. A cut needs the leader at one end.
-// A member whose database hangs takes entries only until its memory for them is full.
+// Under load, a member whose database hangs stops taking entries.
 func (t Twins) stopsEntries(f record.Fault, at time.Duration) bool {
 	if f.Kind == day.Cut && !isIn(day.FirstLeader, f.At) {
 		return isIn(day.FirstLeader, t.Ours.Hit(record.Span{To: at}, func(day.EventKind) bool { return true }))
