@@ -74,7 +74,7 @@ pub(crate) async fn defragment(
     _: Call,
     _: Raw<pb::DefragmentRequest>,
 ) -> Result<Encoded<pb::DefragmentResponse>, RpcError> {
-    front.catch_up_if_slow().await?;
+    front.catch_up_for(0).await?;
     // Runs in its own task, so that the health status is restored even if the caller disconnects.
     let defragmenting = tokio::spawn(async move {
         let defragmented = front.backend.member()?.defragment();
@@ -101,7 +101,7 @@ pub(crate) async fn hash_kv(
     _: Call,
     request: Raw<pb::HashKvRequest>,
 ) -> Result<Encoded<pb::HashKvResponse>, RpcError> {
-    front.catch_up_if_slow().await?;
+    front.catch_up_for(request.message.revision).await?;
     let mut hashed = front.backend.reader()?.hash_kv(request.message.revision).await?;
     hashed.header = Some(front.header());
     Ok(hashed.into())

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use stanchion_front::Servers;
-use stanchion_member::refusal::{AUTH_NOT_ENABLED, INVALID_TOKEN, PERMISSION_DENIED};
+use stanchion_member::refusal::{AUTH_NOT_ENABLED, INVALID_TOKEN, PERMISSION_DENIED, TIMEOUT};
 use stanchion_member::{Backend, Caller, Tunnel, TunnelClient, WatchDelivery};
 
 use super::*;
@@ -677,4 +677,22 @@ async fn the_revision_does_not_go_back_after_the_loss_of_the_substitute() {
     assert_eq!(watch_as(pair.connect("app"), None).await.0.header.unwrap().revision, 50);
     pair.fake.0.lock().unwrap().standing.revision = 50;
     assert_eq!(revision().await, Some(50));
+}
+
+#[tokio::test]
+async fn a_hash_waits_only_for_a_revision_that_the_substitute_has_shown() {
+    let pair = Pair::new().await;
+    pair.fake.0.lock().unwrap().standing.revision = 40;
+    pair.substitute.0.lock().unwrap().standing.revision = 50;
+    pair.block(Some(2), false).await;
+    let read = pb::RangeRequest { key: "k".into(), ..Default::default() };
+    pb::kv_client::KvClient::new(pair.connect("app")).range(read).await.unwrap();
+    let mut client = pb::maintenance_client::MaintenanceClient::new(pair.connect("app"));
+    // The barrier of the blocked member times out.
+    for (revision, waits) in [(0, false), (40, false), (41, true), (50, true), (51, false)] {
+        let refusal = client.hash_kv(pb::HashKvRequest { revision }).await.err();
+        assert_eq!(refusal.as_ref().map(|it| it.message()), waits.then_some(&*TIMEOUT.message), "{revision}");
+    }
+    pair.fake.0.lock().unwrap().diversion = None;
+    client.hash_kv(pb::HashKvRequest { revision: 50 }).await.unwrap();
 }

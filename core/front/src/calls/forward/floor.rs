@@ -53,8 +53,12 @@ impl Front {
         if may_lag { self.backend.reader()?.read_barrier().await } else { Ok(()) }
     }
 
-    /// The same for a call that a blocked member must answer too.
-    pub(crate) async fn catch_up_if_slow(&self) -> Result<(), RpcError> {
+    /// The same for a call that a blocked member must answer too. That member waits only if it has shown `revision` to clients,
+    /// and has not applied it. 0 means the current one.
+    pub(crate) async fn catch_up_for(&self, revision: i64) -> Result<(), RpcError> {
+        if self.backend.standing().revision < revision && revision <= self.shown_header().revision {
+            return self.backend.reader()?.read_barrier().await;
+        }
         if self.forwarding.policy().is_only_slow() { self.catch_up().await } else { Ok(()) }
     }
 
