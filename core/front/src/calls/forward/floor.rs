@@ -3,7 +3,6 @@
 //! Each request and response in a tunnel names the revision that its sender has shown to clients. A member below the highest one
 //! passes a read barrier before it reads keys.
 
-use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use http::{HeaderMap, HeaderName};
@@ -15,13 +14,9 @@ use crate::Front;
 
 const REVISION: HeaderName = HeaderName::from_static("stanchion-revision");
 
-/// The highest revision from another member, or 0.
-#[derive(Debug, Default)]
-pub(super) struct Floor(AtomicI64);
-
 impl Front {
     pub(super) fn raise_floor(&self, revision: i64) {
-        self.forwarding.floor.0.fetch_max(revision, Relaxed);
+        self.forwarding.floor.fetch_max(revision, Relaxed);
     }
 
     pub(super) fn tell_floor(&self, headers: &mut HeaderMap) {
@@ -36,11 +31,11 @@ impl Front {
     /// Returns a response header with the highest revision that clients have got here.
     pub(crate) fn shown_header(&self) -> ResponseHeader {
         let standing = self.backend.standing();
-        standing.header(standing.revision.max(self.forwarding.floor.0.load(Relaxed)))
+        standing.header(standing.revision.max(self.forwarding.floor.load(Relaxed)))
     }
 
     pub(crate) fn is_below_floor(&self) -> bool {
-        let floor = self.forwarding.floor.0.load(Relaxed);
+        let floor = self.forwarding.floor.load(Relaxed);
         floor > 0 && floor > self.backend.standing().revision
     }
 
@@ -63,10 +58,10 @@ impl Front {
     }
 
     pub(super) async fn reach_floor(&self) -> Result<(), RpcError> {
-        let floor = self.forwarding.floor.0.load(Relaxed);
+        let floor = self.forwarding.floor.load(Relaxed);
         self.backend.reader()?.read_barrier().await?;
         // A member with other data can name a revision that this one never reaches.
-        let _ = self.forwarding.floor.0.compare_exchange(floor, 0, Relaxed, Relaxed);
+        let _ = self.forwarding.floor.compare_exchange(floor, 0, Relaxed, Relaxed);
         Ok(())
     }
 }

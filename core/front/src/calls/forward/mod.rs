@@ -17,7 +17,7 @@ pub(crate) mod watches;
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use stanchion_member::Answer;
 use stanchion_member::refusal::{NOT_SERVING_YET, RpcError, TIMEOUT};
@@ -40,7 +40,8 @@ pub(crate) struct Forwarding {
     is_enabled: AtomicBool,
     changed: Notify,
     held: hold::HeldWrites,
-    floor: floor::Floor,
+    /// The highest revision from another member, or 0.
+    floor: AtomicI64,
     openings: watches::Openings,
 }
 
